@@ -1,9 +1,9 @@
-//! What a block on disk costs, and what compression makes of that: `cargo bench -p trellis-node --bench blocks [folder]`.
+//! Measures block storage with and without compression: `cargo bench -p trellis-node --bench blocks [directory]`.
 //!
-//! Stores blocks of 1 MiB, 16 at once, and reads them one after the other, on the disk of `folder` (default: the temporary
-//! folder): such as shrink and such as do not, without compression and at several levels. Prints rates, the processor time
-//! of the process for each block, and bytes on disk for each byte. A sync costs what the disk and its neighbours make of
-//! it, so rates are only worth comparing within one run.
+//! It stores 1 MiB blocks with 16 concurrent writers and reads them sequentially, in `directory` (by default the
+//! temporary directory). It uses compressible and incompressible data at several compression levels, and prints
+//! throughput, CPU time per block, and bytes on disk per byte. The cost of a sync depends on the disk and its other
+//! load, so compare rates only within one run.
 
 #![expect(
     clippy::print_stdout,
@@ -37,10 +37,10 @@ fn main() {
         .worker_threads(2)
         .build()
         .unwrap();
-    println!("| blocks | kept | put per s | CPU ms | get per s | CPU ms | bytes on disk per byte |");
+    println!("| blocks | encoding | PUT/s | CPU ms | GET/s | CPU ms | bytes on disk per byte |");
     println!("|---|---|---|---|---|---|---|");
     for round in 0..ROUNDS {
-        for (what, blocks) in [("like a log", log_lines()), ("random", noise())] {
+        for (what, blocks) in [("log lines", log_lines()), ("random", noise())] {
             for level in [None, Some(1), Some(3)] {
                 measure(
                     &runtime,
@@ -55,7 +55,7 @@ fn main() {
     fs::remove_dir_all(home).unwrap();
 }
 
-/// Lines such as a web server writes: a time, an address, a path, a status, a size.
+/// Blocks that resemble the access log of a web server.
 fn log_lines() -> Vec<Block> {
     let mut random = fastrand::Rng::with_seed(1);
     let mut line = |number: usize| {
@@ -94,8 +94,8 @@ fn noise() -> Vec<Block> {
     (0..BLOCKS).map(&mut block).collect()
 }
 
-fn measure(runtime: &Runtime, home: &Path, level: Option<u64>, what: &str, made: &[Block]) {
-    let folder = DataFolder::open(home).unwrap();
+fn measure(runtime: &Runtime, home: &Path, level: Option<u64>, what: &str, input: &[Block]) {
+    let dir = DataFolder::open(home).unwrap();
     let config = match level {
         None => BlocksConfig::default(),
         Some(compression_level) => BlocksConfig {
@@ -107,44 +107,44 @@ fn measure(runtime: &Runtime, home: &Path, level: Option<u64>, what: &str, made:
         config,
         ..BlockSetup::default()
     };
-    let blocks = Arc::new(BlockFiles::open(&folder, &setup, &Counter(AtomicU8::new(0))).unwrap());
+    let blocks = Arc::new(BlockFiles::open(&dir, &setup, &Counter(AtomicU8::new(0))).unwrap());
     let puts = timed(|| {
         runtime.block_on(async {
-            let chunks = made.chunks(made.len() / WRITERS);
+            let chunks = input.chunks(input.len() / WRITERS);
             let tasks: JoinSet<_> = chunks.map(|chunk| put(blocks.clone(), chunk.to_vec())).collect();
             tasks.join_all().await;
         });
     });
     let gets = timed(|| {
         runtime.block_on(async {
-            for block in made {
+            for block in input {
                 assert_eq!(blocks.get(block.name()).await.unwrap().as_ref(), Some(block.data()));
             }
         });
     });
-    let kept = level.map_or("as they are".to_owned(), |level| format!("zstd, level {level}"));
-    let on_disk = bytes_in(home) as f64 / (made.len() * BLOCK_BYTES) as f64;
+    let kept = level.map_or("uncompressed".to_owned(), |level| format!("zstd, level {level}"));
+    let on_disk = bytes_in(home) as f64 / (input.len() * BLOCK_BYTES) as f64;
     println!("| {what} | {kept} | {puts} | {gets} | {on_disk:.2} |");
     drop(blocks);
     fs::remove_dir_all(home).unwrap();
 }
 
-async fn put(blocks: Arc<BlockFiles>, made: Vec<Block>) {
-    for block in made {
+async fn put(blocks: Arc<BlockFiles>, input: Vec<Block>) {
+    for block in input {
         blocks.put(block).await.unwrap();
     }
 }
 
-/// Blocks per second, and processor time for each.
+/// Formats the blocks per second and the CPU time per block.
 fn timed(work: impl FnOnce()) -> String {
-    let (start, before) = (Instant::now(), processor_ms());
+    let (start, before) = (Instant::now(), cpu_ms());
     work();
     let rate = BLOCKS as f64 / start.elapsed().as_secs_f64();
-    format!("{rate:.0} | {:.1}", (processor_ms() - before) / BLOCKS as f64)
+    format!("{rate:.0} | {:.1}", (cpu_ms() - before) / BLOCKS as f64)
 }
 
-/// Processor time of this process, all threads together.
-fn processor_ms() -> f64 {
+/// The CPU time of all threads of this process.
+fn cpu_ms() -> f64 {
     const TICK_MS: f64 = 10.0;
     let stat = fs::read_to_string("/proc/self/stat").unwrap();
     let after_name = stat.rsplit_once(')').unwrap().1;
@@ -156,8 +156,8 @@ fn processor_ms() -> f64 {
     ticks.sum::<f64>() * TICK_MS
 }
 
-fn bytes_in(folder: &Path) -> u64 {
-    let entries = fs::read_dir(folder).unwrap().map(Result::unwrap);
+fn bytes_in(dir: &Path) -> u64 {
+    let entries = fs::read_dir(dir).unwrap().map(Result::unwrap);
     entries
         .map(|entry| match entry.file_type().unwrap().is_dir() {
             true => bytes_in(&entry.path()),

@@ -1,6 +1,6 @@
-//! Links on loopback, beside a bare TCP echo of the same sizes in the same run.
+//! Measures peer connections on loopback, compared with a plain TCP echo of the same sizes.
 //!
-//! Absolute numbers move with the machine; the ratio to the bare echo is what a change should be judged by.
+//! Absolute numbers depend on the machine, so evaluate a change by the ratio to the plain echo.
 #![expect(clippy::print_stdout, reason = "a benchmark prints what it measured")]
 #![expect(
     clippy::disallowed_methods,
@@ -52,7 +52,7 @@ async fn main() {
     let bulk = tokio::spawn(calls_per_second(link_callers(8, mesh, peer, Lane::Bulk, &block())));
     let rows = calls_per_second(link_callers(1, mesh, peer, Lane::Control, &row())).await;
     let blocks = bulk.await.expect("the measurement does not panic");
-    println!("rows beside blocks, c=1 and c=8: {rows:.0} calls/s, {blocks:.0} MiB/s");
+    println!("rows and blocks concurrently, c=1 and c=8: {rows:.0} calls/s, {blocks:.0} MiB/s");
 }
 
 fn row() -> Message {
@@ -69,7 +69,7 @@ fn block() -> Message {
     }
 }
 
-/// Sends a row back and swallows a block.
+/// Echoes the head of each message, and discards its body.
 struct Store;
 
 impl Service for Store {
@@ -86,7 +86,7 @@ impl Service for Store {
 async fn pair() -> Vec<Arc<Mesh>> {
     let identities = [Identity::generate(), Identity::generate()];
     let listeners = [listener().await, listener().await];
-    let address = |listener: &TcpListener| listener.local_addr().expect("it is bound").to_string();
+    let address = |listener: &TcpListener| listener.local_addr().expect("the listener is bound").to_string();
     let peers: Vec<_> = identities
         .iter()
         .map(Identity::peer_id)
@@ -119,7 +119,7 @@ async fn listener() -> TcpListener {
     TcpListener::bind("127.0.0.1:0").await.expect("loopback has free ports")
 }
 
-/// Something that can make calls one after the other.
+/// A client that makes sequential calls.
 trait Caller: Send + 'static {
     fn call(&mut self) -> impl Future<Output = ()> + Send;
 }
@@ -141,7 +141,7 @@ async fn calls_per_second<C: Caller>(callers: Vec<C>) -> f64 {
     f64::from(calls) / start.elapsed().as_secs_f64()
 }
 
-/// One message over a mesh.
+/// Sends a fixed message over a mesh.
 struct LinkCaller {
     mesh: Arc<Mesh>,
     peer: PeerId,
@@ -168,7 +168,7 @@ impl Caller for LinkCaller {
     }
 }
 
-/// The same bytes over a connection of its own, in the clear.
+/// Sends the same number of bytes over a dedicated, unencrypted connection.
 struct BareCaller {
     socket: TcpStream,
     request: Vec<u8>,
@@ -179,10 +179,10 @@ async fn bare_callers(number: usize, request_bytes: usize, reply_bytes: usize) -
     let mut callers = Vec::new();
     for _ in 0..number {
         let listener = listener().await;
-        let address = listener.local_addr().expect("it is bound");
+        let address = listener.local_addr().expect("the listener is bound");
         tokio::spawn(bare_echo(listener, request_bytes, reply_bytes));
-        let socket = TcpStream::connect(address).await.expect("loopback is there");
-        socket.set_nodelay(true).expect("TCP knows this option");
+        let socket = TcpStream::connect(address).await.expect("loopback is reachable");
+        socket.set_nodelay(true).expect("TCP supports this option");
         callers.push(BareCaller {
             socket,
             request: vec![0; request_bytes],
@@ -193,8 +193,8 @@ async fn bare_callers(number: usize, request_bytes: usize, reply_bytes: usize) -
 }
 
 async fn bare_echo(listener: TcpListener, request_bytes: usize, reply_bytes: usize) {
-    let (mut socket, _) = listener.accept().await.expect("the caller dials");
-    socket.set_nodelay(true).expect("TCP knows this option");
+    let (mut socket, _) = listener.accept().await.expect("the caller connects");
+    socket.set_nodelay(true).expect("TCP supports this option");
     let (mut request, reply) = (vec![0; request_bytes], vec![0; reply_bytes]);
     while socket.read_exact(&mut request).await.is_ok() && socket.write_all(&reply).await.is_ok() {}
 }

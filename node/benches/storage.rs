@@ -1,9 +1,9 @@
-//! What a durable row costs: `cargo bench -p trellis-node --bench storage [folder]`.
+//! Measures the row store: `cargo bench -p trellis-node --bench storage [directory]`.
 //!
-//! Prints, on the disk of `folder` (default: the temporary folder), the bare cost of appending and syncing 1 KiB, then
-//! rows per second with 1, 16 and 64 concurrent writers, bytes written per byte of row, reads and scans per second,
-//! and how long the store takes to open after an orderly stop and after a crash. An fsync costs what the disk and its
-//! neighbours make of it, so rates are only worth comparing within one run.
+//! It runs in `directory` (by default the temporary directory). It prints the raw cost of appending and syncing 1 KiB,
+//! the rows per second with 1, 16 and 64 concurrent writers, the write amplification, the speed of reads and scans, and
+//! the time to open the store after a clean shutdown and after a crash. The cost of a sync depends on the disk and its
+//! other load, so compare rates only within one run.
 
 #![expect(
     clippy::print_stdout,
@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use tokio::task::JoinSet;
 use trellis_node::env::Random;
-use trellis_node::storage::{Change, DataFolder, DiskRows, Opened, Rows, RowsConfig};
+use trellis_node::storage::{Change, DataFolder, DiskRows, OpenReport, Rows, RowsConfig};
 
 const ROW_BYTES: usize = 1024;
 const WRITE_TIME: Duration = Duration::from_secs(3);
@@ -33,9 +33,9 @@ fn main() {
     let home = argument
         .map_or_else(std::env::temp_dir, PathBuf::from)
         .join(format!("bench-{}", std::process::id()));
-    let folder = DataFolder::open(&home).unwrap();
+    let dir = DataFolder::open(&home).unwrap();
     bare(&home);
-    let rows = Arc::new(open(&folder).0);
+    let rows = Arc::new(open(&dir).0);
     println!("empty: {}", memory());
     let mut written = 0;
     for writers in [1, 16, 64] {
@@ -45,14 +45,14 @@ fn main() {
     for tasks in [1, 32] {
         reads_by_tasks(&rows, written, tasks, look_up, "on the network's threads");
         let blocking = |rows: &DiskRows, number| tokio::task::block_in_place(|| look_up(rows, number));
-        reads_by_tasks(&rows, written, tasks, blocking, "each free to block");
+        reads_by_tasks(&rows, written, tasks, blocking, "in blocking sections");
     }
     rows.close().unwrap();
     drop(rows);
-    let rows = reopen(&folder, "after an orderly stop");
+    let rows = reopen(&dir, "after a clean shutdown");
     drop(rows);
     drop(reopen(
-        &folder,
+        &dir,
         &format!("after a crash, {written} rows of {ROW_BYTES} bytes"),
     ));
     fs::remove_dir_all(home).unwrap();
@@ -66,13 +66,13 @@ impl Random for Counter {
     }
 }
 
-fn open(folder: &DataFolder) -> (DiskRows, Opened) {
+fn open(dir: &DataFolder) -> (DiskRows, OpenReport) {
     let config = RowsConfig {
         min_free_bytes: 0,
         reserve_bytes: 0,
         ..RowsConfig::default()
     };
-    DiskRows::open(folder, config, Arc::new(Counter(Default::default()))).unwrap()
+    DiskRows::open(dir, config, Arc::new(Counter(Default::default()))).unwrap()
 }
 
 fn bare(home: &Path) {
@@ -89,7 +89,7 @@ fn bare(home: &Path) {
     );
 }
 
-/// Bytes that this process had written to disks so far.
+/// The bytes that this process has written to disk so far.
 fn written_to_disk() -> u64 {
     let io = fs::read_to_string("/proc/self/io").unwrap();
     io.lines()
@@ -103,7 +103,7 @@ fn key(number: u64) -> Bytes {
     Bytes::from(format!("objects/{spread:016x}/key"))
 }
 
-/// As many rows as go in the time, each durable before its writer goes on; how many they were.
+/// Writes rows for a fixed time, and returns their number. Each writer waits until its row is durable.
 fn writes(rows: &Arc<DiskRows>, writers: usize, first: u64) -> u64 {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
@@ -140,8 +140,8 @@ fn writes(rows: &Arc<DiskRows>, writers: usize, first: u64) -> u64 {
     count
 }
 
-/// Reads from many tasks at once: on the network's threads, as replicas do, beside handing each to a thread that may
-/// block.
+/// Reads from concurrent tasks. `how` reads either directly on the runtime's threads, as replicas do, or in a blocking
+/// section.
 fn reads_by_tasks(rows: &Arc<DiskRows>, written: u64, tasks: u64, how: fn(&DiskRows, u64), what: &str) {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
@@ -181,9 +181,9 @@ fn reads(rows: &DiskRows, written: u64) {
     println!("scan of {found} rows of {ROW_BYTES} bytes: {:.1?}", start.elapsed());
 }
 
-fn reopen(folder: &DataFolder, what: &str) -> DiskRows {
+fn reopen(dir: &DataFolder, what: &str) -> DiskRows {
     let start = Instant::now();
-    let (rows, opened) = open(folder);
+    let (rows, opened) = open(dir);
     println!(
         "open {what}: {:.0?} ({:?}); {}",
         start.elapsed(),

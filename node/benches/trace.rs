@@ -1,9 +1,8 @@
-//! What a trace costs: `cargo bench -p trellis-node --bench trace`.
+//! Measures the cost of tracing: `cargo bench -p trellis-node --bench trace`.
 //!
-//! Three nodes in one process store objects of 1 KiB and read them again, one after the other, under a seed: they have no
-//! sockets, no disks and no clock of their own, so that the same work is done each time. Valgrind counts its instructions,
-//! with no trace, with that of 3 % of all rows, which is the default, and with that of all. S3's front door, TLS and the
-//! kernel are not in it, so what a trace costs beside all the work for an operation is less than what is said here.
+//! Three simulated nodes sequentially store and read 1 KiB objects, so every run does the same work. Valgrind counts
+//! the instructions without tracing, with the default of 3% of rows, and with all rows. The S3 server, TLS and the
+//! kernel are excluded, so the relative cost in a real node is lower.
 
 #![expect(
     clippy::print_stdout,
@@ -30,56 +29,60 @@ use trellis_s3api::store::{ObjectReader, ObjectStore, Origin, PutObject};
 use trellis_spec::layout::{Knowledge, Layout, Member, initial};
 use trellis_spec::peer::Peer;
 
-/// The difference between the two is what counts: it has no start in it.
+/// The object counts of two runs. Their difference excludes the cost of startup.
 const OBJECTS: [u64; 2] = [100, 600];
 const OBJECT_BYTES: usize = 1024;
 const WAITING_MAX_BYTES: usize = 1 << 20;
 
 fn main() {
     let arguments: Vec<String> = std::env::args().collect();
-    if let [_, deed, percent, objects] = &arguments[..] {
-        return work(Deed::of(deed), percent.parse().unwrap(), objects.parse().unwrap());
+    if let [_, operation, percent, objects] = &arguments[..] {
+        return work(
+            Operation::of(operation),
+            percent.parse().unwrap(),
+            objects.parse().unwrap(),
+        );
     }
     println!("operation | no trace | 3 % of rows | all rows (thousands of instructions)");
-    for deed in ["put", "get"] {
-        let [off, some, all] = ["0", "3", "100"].map(|percent| instructions(deed, percent));
+    for operation in ["put", "get"] {
+        let [off, some, all] = ["0", "3", "100"].map(|percent| instructions(operation, percent));
         let more = |with: f64| 100.0 * (with / off - 1.0);
         println!(
-            "{deed} | {off:.1} | {some:.1}, {:+.1} % | {all:.1}, {:+.1} %",
+            "{operation} | {off:.1} | {some:.1}, {:+.1} % | {all:.1}, {:+.1} %",
             more(some),
             more(all)
         );
     }
 }
 
-/// Thousands of them for one operation.
-fn instructions(deed: &str, percent: &str) -> f64 {
+/// The instructions per operation, in thousands.
+fn instructions(operation: &str, percent: &str) -> f64 {
     let [few, many] = OBJECTS.map(|objects| {
         let program = std::env::current_exe().unwrap();
         let mut valgrind = Command::new("valgrind");
         valgrind.args(["--tool=callgrind", "--callgrind-out-file=/dev/null"]);
-        let ran = valgrind.arg(program).args([deed, percent, &objects.to_string()]);
-        let said = String::from_utf8(ran.output().unwrap().stderr).unwrap();
-        let collected = said.split("Collected :").nth(1).unwrap();
+        let ran = valgrind.arg(program).args([operation, percent, &objects.to_string()]);
+        let stderr = String::from_utf8(ran.output().unwrap().stderr).unwrap();
+        let collected = stderr.split("Collected :").nth(1).unwrap();
         collected.split_whitespace().next().unwrap().parse::<f64>().unwrap()
     });
     (many - few) / (OBJECTS[1] - OBJECTS[0]) as f64 / 1000.0
 }
 
-/// What is done with each object, beside storing some.
+/// The operation that is measured.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Deed {
+enum Operation {
     Put,
     Get,
 }
 
-impl Deed {
+impl Operation {
     fn of(name: &str) -> Self {
-        if name == "get" { Deed::Get } else { Deed::Put }
+        if name == "get" { Operation::Get } else { Operation::Put }
     }
 }
 
-fn work(deed: Deed, percent: u8, objects: u64) {
+fn work(operation: Operation, percent: u8, objects: u64) {
     Simulation::run(1, |simulation| async move {
         let recorders: Vec<Arc<Recorder>> = match percent {
             0 => Vec::new(),
@@ -87,7 +90,7 @@ fn work(deed: Deed, percent: u8, objects: u64) {
                 .map(|number| Recorder::new(member(number).id, 1, WAITING_MAX_BYTES, percent))
                 .collect(),
         };
-        let stores = three(&simulation, &recorders);
+        let stores = three_nodes(&simulation, &recorders);
         let origin = Origin {
             caller: AccessKey("caller".to_owned()),
             invocation: None,
@@ -95,29 +98,33 @@ fn work(deed: Deed, percent: u8, objects: u64) {
         let bucket = BucketName::parse("measured").unwrap();
         let bucket = stores[0].create_bucket(&origin, &bucket).await.unwrap();
         let key = |number: u64| ObjectKey::parse(format!("object-{number:05}")).unwrap();
-        // All runs that read have the same objects.
-        let stored = if deed == Deed::Put { objects } else { OBJECTS[0] };
+        // All read benchmarks store the same objects first.
+        let stored = if operation == Operation::Put {
+            objects
+        } else {
+            OBJECTS[0]
+        };
         for number in 0..stored {
             let (key, body) = (key(number), Body::from_bytes(vec![7_u8; OBJECT_BYTES]));
             let put = stores[0].put_object(&origin, &bucket, &key, PutObject::default(), body);
             put.await.unwrap();
-            written(&recorders);
+            drain(&recorders);
         }
-        let read = if deed == Deed::Get { objects } else { 0 };
+        let read = if operation == Operation::Get { objects } else { 0 };
         for number in 0..read {
             let reader = stores[0].get_object(&bucket, &key(number % stored)).await.unwrap();
             let size = reader.info().size;
-            let mut pieces = reader.read(0..size);
-            while let Some(piece) = pieces.next().await {
-                piece.unwrap();
+            let mut chunks = reader.read(0..size);
+            while let Some(chunk) = chunks.next().await {
+                chunk.unwrap();
             }
-            written(&recorders);
+            drain(&recorders);
         }
     });
 }
 
-/// What was recorded goes to a file, as far as the node has to do with it.
-fn written(recorders: &[Arc<Recorder>]) {
+/// Drains the recorders, which is the node's share of the work of writing a trace file.
+fn drain(recorders: &[Arc<Recorder>]) {
     recorders.iter().for_each(|recorder| drop(recorder.take()));
 }
 
@@ -125,7 +132,7 @@ fn member(number: u8) -> Member {
     Member::storage([number; 32], [number; 16], format!("zone-{number}"), 1 << 40)
 }
 
-fn three(simulation: &Simulation, recorders: &[Arc<Recorder>]) -> Vec<ClusterStore> {
+fn three_nodes(simulation: &Simulation, recorders: &[Arc<Recorder>]) -> Vec<ClusterStore> {
     let network = SimulatedNetwork::new(simulation, Faults::none());
     let members: Vec<Member> = (1..=3).map(member).collect();
     let layout = initial(members.clone(), 3, 16).unwrap();

@@ -1,9 +1,9 @@
-//! What it costs to keep the tree of a partition up to date with its rows, and what that saves: `cargo bench -p trellis-node
-//! --bench trees [folder]`.
+//! Measures the cost and benefit of maintaining a partition's digest tree: `cargo bench -p trellis-node --bench trees
+//! [directory]`.
 //!
-//! Writes rows to a replica on the disk of `folder` (default: the temporary folder), in turn to partitions whose trees are
-//! kept, and to others whose trees nobody has asked for, so that there are none. Then it asks for a root for the first time,
-//! when the partition is read, and again. Prints the processor time of the process for each.
+//! It writes rows to a replica in `directory` (by default the temporary directory), alternating between partitions with
+//! a tree and partitions that have none because their digest was never requested. It then requests a root for the first
+//! time, which reads the partition, and again from the maintained tree. It prints the CPU time of each.
 
 #![expect(
     clippy::print_stdout,
@@ -21,9 +21,9 @@ use trellis_node::cluster::{Limits, Replica, ReplicaService, decode, encode};
 use trellis_node::env::Env;
 use trellis_node::link::{Message, PeerId, Service};
 use trellis_node::storage::{BlockFiles, BlockSetup, DataFolder, DiskRows, RowsConfig};
-use trellis_spec::digest::comparison::Summed;
+use trellis_spec::digest::comparison::DigestScope;
 use trellis_spec::layout::{Knowledge, Layout, LayoutMark, Member, Partition, initial};
-use trellis_spec::peer::{Answer, Call, Envelope, Peer};
+use trellis_spec::peer::{Call, CallReply, Envelope, Peer};
 use trellis_spec::register::{Accepted, Content, OpId, Request};
 use trellis_spec::row::{BucketId, BucketName, Row};
 use trellis_spec::stamp::Stamp;
@@ -31,7 +31,7 @@ use trellis_spec::stamp::Stamp;
 const ROWS: u64 = 20_000;
 const WRITERS: u64 = 64;
 const ROUNDS: u16 = 7;
-/// Two for each round at least.
+/// Each round needs two partitions.
 const PARTITIONS: u32 = 16;
 const ROOTS: u32 = 2_000;
 
@@ -62,17 +62,17 @@ fn main() {
         let (mut first, mut next) = (Vec::new(), Vec::new());
         for round in 0..ROUNDS {
             let partition = Partition(2 * round);
-            let before = processor_us();
+            let before = cpu_us();
             node.root(partition).await;
-            first.push(processor_us() - before);
-            let before = processor_us();
+            first.push(cpu_us() - before);
+            let before = cpu_us();
             for _ in 0..ROOTS {
                 node.root(partition).await;
             }
-            next.push((processor_us() - before) / f64::from(ROOTS));
+            next.push((cpu_us() - before) / f64::from(ROOTS));
         }
         println!(
-            "a root of {ROWS} rows that are read for it: {:.0} µs; kept: {:.0} µs",
+            "a root computed by reading {ROWS} rows: {:.0} µs; from the tree: {:.0} µs",
             median(first),
             median(next)
         );
@@ -88,9 +88,9 @@ struct Node {
 
 impl Node {
     fn open(home: &std::path::Path) -> Self {
-        let (env, folder) = (Env::real(), DataFolder::open(home).unwrap());
-        let (rows, _) = DiskRows::open(&folder, RowsConfig::default(), env.random.clone()).unwrap();
-        let blocks = BlockFiles::open(&folder, &BlockSetup::default(), env.random.as_ref()).unwrap();
+        let (env, dir) = (Env::real(), DataFolder::open(home).unwrap());
+        let (rows, _) = DiskRows::open(&dir, RowsConfig::default(), env.random.clone()).unwrap();
+        let blocks = BlockFiles::open(&dir, &BlockSetup::default(), env.random.as_ref()).unwrap();
         let member = Member::storage([1; 32], [1; 16], "zone".to_owned(), 1 << 40);
         let me = member.id;
         let layout = initial(vec![member], 1, PARTITIONS).unwrap();
@@ -106,7 +106,7 @@ impl Node {
         Node { service, layout }
     }
 
-    async fn ask(&self, partition: Partition, call: Call) -> Answer {
+    async fn call(&self, partition: Partition, call: Call) -> CallReply {
         let envelope = Envelope {
             partition,
             view: Knowledge::of(self.layout.clone()).view(partition),
@@ -114,13 +114,13 @@ impl Node {
             call,
         };
         let (head, body) = (encode(&envelope), Bytes::new());
-        let answer = self.service.serve(PeerId([2; 32]), Message { head, body }).await;
-        decode(&answer.head).unwrap()
+        let reply = self.service.serve(PeerId([2; 32]), Message { head, body }).await;
+        decode(&reply.head).unwrap()
     }
 
     async fn root(&self, partition: Partition) {
-        let answer = self.ask(partition, Call::Digest(Summed::Everything)).await;
-        assert!(matches!(answer, Answer::Digest { .. }), "{answer:?}");
+        let reply = self.call(partition, Call::Digest(DigestScope::Everything)).await;
+        assert!(matches!(reply, CallReply::Digest { .. }), "{reply:?}");
     }
 
     async fn write(&self, partition: Partition, number: u64) {
@@ -139,14 +139,14 @@ impl Node {
             gate: None,
             request,
         };
-        let answer = self.ask(partition, call).await;
-        assert!(matches!(answer, Answer::Row { .. }), "{answer:?}");
+        let reply = self.call(partition, call).await;
+        assert!(matches!(reply, CallReply::Row { .. }), "{reply:?}");
     }
 }
 
-/// Processor time of one write, in µs.
+/// The CPU time per write, in µs.
 async fn write_all(node: &Arc<Node>, partition: Partition) -> f64 {
-    let before = processor_us();
+    let before = cpu_us();
     let write = |writer: u64| {
         let node = node.clone();
         async move {
@@ -157,7 +157,7 @@ async fn write_all(node: &Arc<Node>, partition: Partition) -> f64 {
     };
     let writers: JoinSet<()> = (0..WRITERS).map(write).collect();
     writers.join_all().await;
-    (processor_us() - before) / ROWS as f64
+    (cpu_us() - before) / ROWS as f64
 }
 
 fn median(mut all: Vec<f64>) -> f64 {
@@ -165,8 +165,8 @@ fn median(mut all: Vec<f64>) -> f64 {
     all[all.len() / 2]
 }
 
-/// Processor time of this process, all threads together.
-fn processor_us() -> f64 {
+/// The CPU time of all threads of this process.
+fn cpu_us() -> f64 {
     const TICK_US: f64 = 10_000.0;
     let stat = fs::read_to_string("/proc/self/stat").unwrap();
     let after_name = stat.rsplit_once(')').unwrap().1;

@@ -5,15 +5,37 @@
 
 /// The admin API and its client, the console, and status reports.
 pub mod admin {
+    #[doc(hidden)]
+    pub use trellis_admin::AdminContext as Observer;
+    #[doc(hidden)]
+    pub use trellis_admin::AdminError as Refused;
+    #[doc(hidden)]
+    pub use trellis_admin::ClusterSetting as Shared;
+    #[doc(hidden)]
+    pub use trellis_admin::DiskReportState as DisksTold;
+    #[doc(hidden)]
+    pub use trellis_admin::InvitationResponse as Printed;
+    #[doc(hidden)]
+    pub use trellis_admin::LegacyVerdict as Overall;
+    #[doc(hidden)]
+    pub use trellis_admin::NodeComponents as Seen;
+    #[doc(hidden)]
+    pub use trellis_admin::SettingMismatch as Odd;
+    #[doc(hidden)]
+    pub use trellis_admin::describe_address_conflict as elsewhere;
+    #[doc(hidden)]
+    pub use trellis_admin::log_removal as tell_removal;
+    #[doc(hidden)]
+    pub use trellis_admin::log_warnings as tell_warnings;
     pub use trellis_admin::{
-        AdminServer, Assessment, BlockFolderStatus, BucketDetails, BucketSummary, Cause, Client, ClientError,
-        DiskMonitor, Disks, DisksTold, Exposure, ForgetNode, ForgottenNode, HealthReport, HealthState, HealthStatus,
-        KeySecret, LayoutStatus, LinkState, Me, MeasuredFolders, MyBucket, NamedKey, NewAlias, NewBucket, NewBucketKey,
-        NewImportedKey, NewInvitation, NewKeyEnd, NewKeyName, NewKeyRights, NewNode, NewRight, NewSecret, NewToken,
-        NoRole, NodeDisks, NodeRole, NodeStatus, NodeWork, Observer, Odd, Overall, Printed, Problem, ProblemKind,
-        RedundancyReport, RedundancyState, Refused, RightSummary, SOCKET_FILE, Scope, Seen, Shared, SocketError,
-        Status, StorageStatus, TokenSecret, TokenSummary, UploadsStatus, Verdict, elsewhere, serve, tell_removal,
-        tell_warnings,
+        AdminContext, AdminError, AdminServer, Assessment, BlockFolderStatus, BucketDetails, BucketSummary, Cause,
+        Client, ClientError, ClusterSetting, DiskMonitor, DiskReportState, Disks, Exposure, ForgetNode, ForgottenNode,
+        HealthReport, HealthState, HealthStatus, InvitationResponse, KeySecret, LayoutStatus, LegacyVerdict, LinkState,
+        Me, MeasuredFolders, MyBucket, NamedKey, NewAlias, NewBucket, NewBucketKey, NewImportedKey, NewInvitation,
+        NewKeyEnd, NewKeyName, NewKeyRights, NewNode, NewRight, NewSecret, NewToken, NoRole, NodeComponents, NodeDisks,
+        NodeRole, NodeStatus, NodeWork, Problem, ProblemKind, RedundancyReport, RedundancyState, RightSummary,
+        SOCKET_FILE, Scope, SettingMismatch, SocketError, Status, StorageStatus, TokenSecret, TokenSummary,
+        UploadsStatus, Verdict, describe_address_conflict, log_removal, log_warnings, serve,
     };
 
     pub mod console {
@@ -21,26 +43,50 @@ pub mod admin {
     }
 
     pub mod layout {
+        #[doc(hidden)]
+        pub use trellis_admin::layout::CapacityCheck as Room;
+        #[doc(hidden)]
+        pub use trellis_admin::layout::CapacityShortfall as TooSmall;
+        #[doc(hidden)]
+        pub use trellis_admin::layout::LossOutcome as Fate;
+        #[doc(hidden)]
+        pub use trellis_admin::layout::MigrationSize as Copies;
+        #[doc(hidden)]
+        pub use trellis_admin::layout::NodeMigration as NodeMoving;
+        #[doc(hidden)]
+        pub use trellis_admin::layout::OfflinePolicy as Away;
         pub use trellis_admin::layout::{
-            Applied, Apply, Away, BucketLoss, Change, Copies, Fate, Force, ForceReport, ForcedReport, History,
-            LayoutReport, LayoutState, Losses, NewRole, NodeMoving, Placement, Preview, PreviewNode, PreviewZone, Role,
-            RoleReport, Room, Staged, StagedError, StagedNode, StagedReport, Stuck, TooSmall, Transition,
-            VersionReport, apply, check, draft, force, history, history_of, preview, preview_force, revert, show,
-            stage,
+            Applied, Apply, BucketLoss, CapacityCheck, CapacityShortfall, Change, Force, ForceReport, ForcedReport,
+            History, LayoutReport, LayoutState, LossOutcome, Losses, MigrationSize, NewRole, NodeMigration,
+            OfflinePolicy, Placement, Preview, PreviewNode, PreviewZone, Role, RoleReport, Staged, StagedError,
+            StagedNode, StagedReport, Stuck, Transition, VersionReport, apply, check, draft, force, history,
+            history_of, preview, preview_force, revert, show, stage,
         };
     }
 
     pub mod status {
+        #[doc(hidden)]
+        pub use trellis_admin::status::DiskReportState as DisksTold;
+        #[doc(hidden)]
+        pub use trellis_admin::status::InvitationResponse as Printed;
+        #[doc(hidden)]
+        pub use trellis_admin::status::LegacyVerdict as Overall;
+        #[doc(hidden)]
+        pub use trellis_admin::status::ReclaimableSpace as ReturningSpace;
         pub use trellis_admin::status::{
-            BlockFolderStatus, BucketSummary, DisksTold, HealthState, HealthStatus, KeySecret, LayoutStatus, LinkState,
-            NewAlias, NewBucket, NewBucketKey, NewInvitation, NewKeyEnd, NewKeyName, NewKeyRights, NewNode, NewRight,
-            NodeDisks, NodeRole, NodeStatus, NodeWork, Overall, Printed, ReturningSpace, RightSummary, Status,
-            StorageStatus,
+            BlockFolderStatus, BucketSummary, DiskReportState, HealthState, HealthStatus, InvitationResponse,
+            KeySecret, LayoutStatus, LegacyVerdict, LinkState, NewAlias, NewBucket, NewBucketKey, NewInvitation,
+            NewKeyEnd, NewKeyName, NewKeyRights, NewNode, NewRight, NodeDisks, NodeRole, NodeStatus, NodeWork,
+            ReclaimableSpace, RightSummary, Status, StorageStatus,
         };
 
         pub mod copies {
+            #[doc(hidden)]
+            pub use trellis_admin::status::copies::NodeMissingData as LackStatus;
+            #[doc(hidden)]
+            pub use trellis_admin::status::copies::PartitionKind as Holds;
             pub use trellis_admin::status::copies::{
-                CopiesState, CopiesStatus, Holds, LackStatus, NodeCopies, PartitionCopies, ReplicaCopies,
+                CopiesState, CopiesStatus, NodeCopies, NodeMissingData, PartitionCopies, PartitionKind, ReplicaCopies,
             };
         }
     }
@@ -48,22 +94,78 @@ pub mod admin {
 
 /// Replicas, coordinators and background workers.
 pub mod cluster {
+    #[doc(hidden)]
+    pub use trellis_cluster::CollectionCounts as Collected;
+    #[doc(hidden)]
+    pub use trellis_cluster::ConditionReply as Told;
+    #[doc(hidden)]
+    pub use trellis_cluster::CopyCounter as Moves;
+    #[doc(hidden)]
+    pub use trellis_cluster::DiskContents as DiskHolds;
+    #[doc(hidden)]
+    pub use trellis_cluster::DiskProbe as LookAtDisks;
+    #[doc(hidden)]
+    pub use trellis_cluster::DiskReport as DiskSeen;
+    #[doc(hidden)]
+    pub use trellis_cluster::ElectionResult as Elected;
+    #[doc(hidden)]
+    pub use trellis_cluster::IncarnationState as Life;
+    #[doc(hidden)]
+    pub use trellis_cluster::LayoutSnapshot as Known;
+    #[doc(hidden)]
+    pub use trellis_cluster::Migrator as Movers;
+    #[doc(hidden)]
+    pub use trellis_cluster::PeerTrust as Standing;
+    #[doc(hidden)]
+    pub use trellis_cluster::PurgeCounts as Forgot;
+    #[doc(hidden)]
+    pub use trellis_cluster::RepairState as Repairs;
+    #[doc(hidden)]
+    pub use trellis_cluster::ReplicaReport as Evidence;
+    #[doc(hidden)]
+    pub use trellis_cluster::SurvivingRows as Remains;
+    #[doc(hidden)]
+    pub use trellis_cluster::UnreadyNode as Unready;
+    #[doc(hidden)]
+    pub use trellis_cluster::WorkProgress as WorkSeen;
+    #[doc(hidden)]
+    pub use trellis_cluster::elector_reply as said_by_elector;
+    #[doc(hidden)]
+    pub use trellis_cluster::elector_request as asked_of_elector;
     pub use trellis_cluster::{
-        Absence, Amount, BlockError, Changes, ClusterError, Collected, Collector, Condition, Coordinator, CorruptRows,
-        Count, Dates, DecodeError, DiskHolds, DiskSeen, DiskState, ElectError, Elected, Evidence, Fenced, Forgot,
-        Found, Gatekeeper, Known, Layouts, LayoutsError, Life, LimitError, Limits, Listed, LookAtDisks, LostObject,
-        LostObjects, Missing, MissingCopies, Movers, Moves, Overruled, PartitionWork, PeerLogs, Reason, Redundancy,
-        Remains, Repairer, Repairs, Replica, ReplicaService, SINCE_ANNOTATIONS, SINCE_AUTHENTICATED_ENCRYPTION,
-        SINCE_CONTENT_ADDRESSING, SINCE_ENTRIES, SINCE_EXTENDED_ROWS, SINCE_ITEMS, SINCE_SHARDS, SINCE_VERSIONING,
-        Scrubber, Span, Standing, Swapped, Target, Told, TombstoneGc, UnderReplicated, Unready, Usage, WorkSeen,
-        Worker, WorkerError, WorkerReport, WorkerState, Workers, asked_of_elector, decode, encode, forget_first_layout,
-        is_untouched, said_by_elector, shard_map_in,
+        Absence, Amount, BlockError, Changes, ClusterError, CollectionCounts, Collector, Condition, ConditionReply,
+        Coordinator, CopyCounter, CorruptRows, Count, Dates, DecodeError, DiskContents, DiskProbe, DiskReport,
+        DiskState, ElectError, ElectionResult, Fenced, Found, Gatekeeper, IncarnationState, LayoutSnapshot, Layouts,
+        LayoutsError, LimitError, Limits, Listed, LostObject, LostObjects, Migrator, Missing, MissingCopies, Overruled,
+        PartitionWork, PeerLogs, PeerTrust, PurgeCounts, Reason, Redundancy, RepairState, Repairer, Replica,
+        ReplicaReport, ReplicaService, SINCE_ANNOTATIONS, SINCE_AUTHENTICATED_ENCRYPTION, SINCE_CONTENT_ADDRESSING,
+        SINCE_ENTRIES, SINCE_EXTENDED_ROWS, SINCE_ITEMS, SINCE_SHARDS, SINCE_VERSIONING, Scrubber, Span, SurvivingRows,
+        Swapped, Target, TombstoneGc, UnderReplicated, UnreadyNode, Usage, WorkProgress, Worker, WorkerError,
+        WorkerReport, WorkerState, Workers, decode, elector_reply, elector_request, encode, forget_first_layout,
+        is_untouched, shard_map_in,
     };
 
     pub mod plan {
+        #[doc(hidden)]
+        pub use trellis_admin::plan::CapacityCheck as Room;
+        #[doc(hidden)]
+        pub use trellis_admin::plan::CapacityError as NoRoom;
+        #[doc(hidden)]
+        pub use trellis_admin::plan::CapacityShortfall as TooSmall;
+        #[doc(hidden)]
+        pub use trellis_admin::plan::LossOutcome as Fate;
+        #[doc(hidden)]
+        pub use trellis_admin::plan::MigrationSize as Copies;
+        #[doc(hidden)]
+        pub use trellis_admin::plan::PartitionSizes as Stock;
+        #[doc(hidden)]
+        pub use trellis_admin::plan::RetainedNode as Stays;
+        #[doc(hidden)]
+        pub use trellis_admin::plan::RetainedNodeReason as WhyStays;
         pub use trellis_admin::plan::{
-            BucketLoss, Copies, Draft, DraftError, Fate, Losses, NoRoom, Planned, Planner, Room, Stays, Stock,
-            TooSmall, WhyStays, draft, draft_forced, losses,
+            BucketLoss, CapacityCheck, CapacityError, CapacityShortfall, Draft, DraftError, LossOutcome, Losses,
+            MigrationSize, PartitionSizes, Planned, Planner, RetainedNode, RetainedNodeReason, draft, draft_forced,
+            losses,
         };
     }
 }
@@ -121,45 +223,72 @@ pub mod folder {
 
 /// Connections between nodes.
 pub mod link {
+    #[doc(hidden)]
+    pub use trellis_link::AddressConflict as Taken;
     pub use trellis_link::{
-        ClusterSecret, HandshakeError, Host, Identity, Lane, LaneState, LaneStatus, LinkError, Mesh, MeshConfig,
-        Message, Network, NotAPeerId, PeerId, PeerStatus, Service, Taken, Timing, VERSION,
+        AddressConflict, ClusterSecret, HandshakeError, Host, Identity, Lane, LaneState, LaneStatus, LinkError, Mesh,
+        MeshConfig, Message, Network, NotAPeerId, PeerId, PeerStatus, Service, Timing, VERSION,
     };
 }
 
 /// Node addresses, joining and discovery.
 pub mod membership {
     pub use trellis_config::membership::{
-        Book, CONTACTS_MAX, Contact, ForgetError, Hint, IntroduceError, Known, Membership, Start, Written, host,
-        is_address,
+        AddressBook, CONTACTS_MAX, Contact, ForgetError, Hint, IntroduceError, KnownPeer, Membership, MembershipConfig,
+        StoredContacts, host, is_address,
+    };
+    #[doc(hidden)]
+    pub use trellis_config::membership::{
+        AddressBook as Book, KnownPeer as Known, MembershipConfig as Start, StoredContacts as Written,
     };
 
     pub mod joining {
         pub use trellis_config::membership::joining::{
-            Asked, CREDENTIALS_FILE, Installation, Invitation, Invitations, Newcomer, NotAnInvitation, SetupError,
-            Told, Welcome, begin_cluster, begin_node, node_of, own_address,
+            CREDENTIALS_FILE, Installation, Invitation, Invitations, JoinReply, JoinRequest, Newcomer, NotAnInvitation,
+            SetupError, Welcome, create_cluster, create_node, open_or_create_node, own_address,
+        };
+        #[doc(hidden)]
+        pub use trellis_config::membership::joining::{
+            JoinReply as Told, JoinRequest as Asked, create_cluster as begin_cluster, create_node as begin_node,
+            open_or_create_node as node_of,
         };
     }
 }
 
 /// Rows and blocks on disk and in memory.
 pub mod storage {
+    #[doc(hidden)]
+    pub use trellis_storage::AllowedLoss as Losing;
+    #[doc(hidden)]
+    pub use trellis_storage::BlockDirectoryInfo as FolderSeen;
+    #[doc(hidden)]
+    pub use trellis_storage::OpenReport as Opened;
+    #[doc(hidden)]
+    pub use trellis_storage::SpaceClass as Room;
+    #[doc(hidden)]
+    pub use trellis_storage::WriteAdmission as Taking;
+    #[doc(hidden)]
+    pub use trellis_storage::declare_block_directory_lost as give_up;
     pub use trellis_storage::{
-        BATCH_MAX_BYTES, BLOCK_MAX_BYTES, Batch, Block, BlockFiles, BlockFolderConfig, BlockFolderError, BlockName,
-        BlockNames, BlockSetup, Blocks, BlocksConfig, BlocksError, COMPRESSION_LEVEL_MAX, CachedBlock, Change,
-        Compression, DataFolder, DiskRows, DiskWatch, FOLDER_FORMAT, FileDamage, Flush, FolderId, FolderSeen,
-        FolderState, IndexStart, Losing, MemoryBlockDisk, MemoryBlocks, MemoryDisk, MemoryRows, OpenError, Opened,
-        Position, Room, Rows, RowsConfig, RowsError, StorageFault, StoreFile, Taking, Urgency, Verification, Versioned,
-        give_up,
+        AllowedLoss, BATCH_MAX_BYTES, BLOCK_MAX_BYTES, Batch, Block, BlockDirectoryInfo, BlockFiles, BlockFolderConfig,
+        BlockFolderError, BlockName, BlockNames, BlockSetup, Blocks, BlocksConfig, BlocksError, COMPRESSION_LEVEL_MAX,
+        CachedBlock, Change, Compression, DataFolder, DiskRows, DiskWatch, FOLDER_FORMAT, FileDamage, Flush, FolderId,
+        FolderState, IndexStart, MemoryBlockDisk, MemoryBlocks, MemoryDisk, MemoryRows, OpenError, OpenReport,
+        Position, Rows, RowsConfig, RowsError, SpaceClass, StorageFault, StoreFile, Urgency, Verification, Versioned,
+        WriteAdmission, declare_block_directory_lost,
     };
 }
 
 /// The object store on top of a cluster.
 pub mod store {
+    #[doc(hidden)]
+    pub use trellis_store::ImportOutcome as Imported;
+    #[doc(hidden)]
+    pub use trellis_store::StoredEntry as Stored;
     pub use trellis_store::{
-        BucketMove, ClusterStore, Imported, KeyError, KeyRights, KeySummary, LockedVersion, MoveStage, NewKey,
+        BucketMove, ClusterStore, ImportOutcome, KeyError, KeyRights, KeySummary, LockedVersion, MoveStage, NewKey,
         OpenObject, RightChange, RightsError, SecretError, SecretSummary, SecretWrapping, ShardError, ShardMove,
-        Stored, UnfinishedUploads,
+        StoredEntry, UnfinishedUploads,
     };
 
     #[doc(hidden)]
@@ -175,5 +304,7 @@ pub mod trace {
 
 /// Sizes as operators write them.
 pub mod size {
-    pub use trellis_env::size::{CAPACITY_MIN_BYTES, Capacity, NotASize, NotMeant, parse_bytes, written};
+    #[doc(hidden)]
+    pub use trellis_env::size::SizeTooSmall as NotMeant;
+    pub use trellis_env::size::{CAPACITY_MIN_BYTES, Capacity, NotASize, SizeTooSmall, parse_bytes, written};
 }

@@ -1,8 +1,9 @@
-//! The program `trellis`.
+//! The `trellis` binary.
 
 use std::process::ExitCode;
 
-/// A request allocates some hundred times, and often frees in another thread: glibc's allocator takes a tenth of its time.
+/// A request makes a few hundred allocations and often frees them on another thread. With glibc's allocator, that costs
+/// 10% of the request's time.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

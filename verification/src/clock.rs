@@ -1,4 +1,4 @@
-//! The one place where workloads ask what time it is. They look at the world from outside, so the time is real.
+//! The only clock of the workloads. They observe real processes from outside, so it uses real time.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -11,18 +11,18 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// Starts counting.
+    /// Starts the clock.
     #[expect(clippy::disallowed_methods, reason = "workloads measure real processes in real time")]
     pub fn start() -> Self {
         Clock { start: Instant::now() }
     }
 
-    /// How long ago that was.
+    /// The time since the start.
     pub fn elapsed(&self) -> Duration {
         self.start.elapsed()
     }
 
-    /// The same in nanoseconds, as histories have it.
+    /// The time since the start in nanoseconds, which is the unit of histories.
     pub fn nanoseconds(&self) -> u64 {
         u64::try_from(self.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }

@@ -1,15 +1,15 @@
-//! Programs that start processes and are asked to end: they end what they started.
+//! Handles SIGINT and SIGTERM in tools that start processes, so that no child process is left behind.
 
 use std::io;
 
 use tokio::signal::unix::{SignalKind, signal};
 
-/// A program was asked to end before its work was done.
+/// A signal arrived before the work had finished.
 #[derive(Debug, thiserror::Error)]
-#[error("interrupted; everything that was started is stopped")]
+#[error("interrupted; all child processes were stopped")]
 pub struct Interrupted;
 
-/// Goes on with `work` until it is done or a SIGINT or SIGTERM comes. Then it is dropped, and its processes with it.
+/// Runs `work` until it finishes or SIGINT or SIGTERM arrives. A signal drops the future, which kills its processes.
 pub async fn until_interrupted<T, E>(work: impl Future<Output = Result<T, E>>) -> Result<T, E>
 where
     E: From<io::Error> + From<Interrupted>,

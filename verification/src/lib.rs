@@ -1,8 +1,9 @@
-//! What looks at the whole of Trellis.
+//! System-level checks of Trellis.
 //!
-//! [`history`] judges what clients were told; [`s3client`] is the client that writes it down; [`cluster`] runs real
-//! processes and does them harm while a [`workload`] goes on; [`simulation`] does the same to whole nodes in one thread,
-//! with everything that chance decides drawn from a seed.
+//! - [`s3client`] records the requests and responses of clients, and [`history`] checks them.
+//! - [`cluster`] runs real processes, and injects faults while a [`workload`] runs.
+//! - [`simulation`] does the same with complete nodes in one thread, where a seed determines every random choice.
+//! - [`fuzz`] tests the parsers, and [`mod@bench`] measures performance.
 
 pub mod bench;
 pub mod clock;

@@ -1,5 +1,5 @@
-//! Where a node keeps what in its row store, as `trellis_node::cluster` lays it out: for those who look at its disk behind
-//! its back.
+//! The key layout of a node's row store, mirrored from `trellis_node::cluster`, for checks that read its storage
+//! directly.
 
 use std::collections::BTreeSet;
 use std::fmt::{self, Display, Formatter};
@@ -16,14 +16,14 @@ use trellis_spec::row::{Blob, Block, BlockName, Body, Row, VersionId};
 pub(crate) const ROWS: u8 = b'h';
 /// The table of the values of K2V items.
 const ITEM_VALUES: u8 = b'V';
-/// The table of the floors.
+/// The table of the purge watermarks.
 pub(crate) const FLOORS: u8 = b'f';
-/// The tables of the references to blocks, and of the marks that the last ones left. Both lie under the first layout,
-/// whenever their node entered.
+/// The tables of block references, and of the marks on blocks whose last reference was removed. Both are always stored
+/// under layout version 1, regardless of when the node entered the partition.
 const REFERENCES: u8 = b'r';
 const MARKS: u8 = b'm';
 const OF_BLOCKS: LayoutVersion = LayoutVersion(1);
-/// What stands before a row's own key: the table's letter, the partition, the layout at which the node entered it.
+/// A physical key starts with the table's tag, the partition, and the layout version at which the node entered it.
 const PARTITION: std::ops::Range<usize> = 1..3;
 const ENTERED: std::ops::Range<usize> = 3..11;
 
@@ -32,7 +32,7 @@ pub(crate) fn row(partition: Partition, entered: LayoutVersion, key: &[u8]) -> V
     physical(ROWS, partition, entered, key)
 }
 
-/// The key of a partition's floor.
+/// The key of a partition's purge watermark.
 pub(crate) fn floor(partition: Partition, entered: LayoutVersion) -> Vec<u8> {
     physical(FLOORS, partition, entered, &[])
 }
@@ -52,7 +52,7 @@ fn physical(table: u8, partition: Partition, entered: LayoutVersion, key: &[u8])
     [&[table][..], &partition.0.to_be_bytes(), &entered.0.to_be_bytes(), key].concat()
 }
 
-/// What the key of a row tells.
+/// Splits a physical key into the partition, the layout version and the row's key.
 pub(crate) fn parse(physical: &[u8]) -> Option<(Partition, LayoutVersion, Vec<u8>)> {
     let partition = u16::from_be_bytes(physical.get(PARTITION)?.try_into().ok()?);
     let entered = u64::from_be_bytes(physical.get(ENTERED)?.try_into().ok()?);
@@ -63,7 +63,7 @@ pub(crate) fn parse(physical: &[u8]) -> Option<(Partition, LayoutVersion, Vec<u8
     ))
 }
 
-/// The blocks that the object of a row is cut into.
+/// The blocks that an object's row lists directly.
 pub(crate) fn blocks_of(cell: &Cell<Row>) -> Vec<Block> {
     let row = cell.accepted.as_ref().and_then(|held| held.content.live());
     match row.and_then(Row::object).map(|object| &object.body) {
@@ -121,14 +121,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_physical_key_is_taken_apart_as_it_was_made(partition in any::<u16>(), entered in any::<u64>(), key in any::<Vec<u8>>()) {
+        fn physical_key_survives_a_round_trip(partition in any::<u16>(), entered in any::<u64>(), key in any::<Vec<u8>>()) {
             let (partition, entered) = (Partition(partition), LayoutVersion(entered));
             prop_assert_eq!(parse(&row(partition, entered, &key)), Some((partition, entered, key)));
         }
     }
 
     #[test]
-    fn a_physical_key_lies_where_nodes_look_for_it() {
+    fn physical_key_has_the_layout_that_nodes_use() {
         let physical = [&b"h\x01\x02"[..], &7_u64.to_be_bytes(), b"key"].concat();
         let (partition, entered) = (Partition(0x102), LayoutVersion(7));
         assert_eq!(parse(&physical), Some((partition, entered, b"key".to_vec())));

@@ -1,4 +1,4 @@
-//! Asks the admin API of a node on this machine.
+//! A client for the admin socket of a node on this machine.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,45 +13,46 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use trellis_env::boxed;
 
-use crate::refusal::Refused;
+use crate::error::AdminError;
 use crate::socket::{self, SOCKET_FILE};
 
-/// How long a node may take to answer; longer than any operation of its store takes.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
+/// The timeout for a response. It is longer than the deadline of any store operation.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Why there is no answer.
+/// The error of an admin request.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// Nothing listens there.
+    /// No node listens on the socket.
     #[error(
         "no node is running in {folder}; start it with `trellis server --config FILE` or `trellis dev`, \
          or specify the data directory of a running node with --data"
     )]
     NotRunning {
-        /// The data folder.
+        /// The data directory.
         folder: PathBuf,
     },
-    /// It is no folder.
+    /// The path is not a directory.
     #[error("{path} is a file; use --data for the data directory of a node, or --config for its configuration file")]
     NoFolder {
-        /// What was named.
+        /// The path that was given.
         path: PathBuf,
     },
     /// The caller is neither root nor the node's user.
     #[error("only root and the user that runs the node in {folder} can administer it; try sudo")]
     NotAllowed {
-        /// The data folder.
+        /// The data directory.
         folder: PathBuf,
     },
-    /// The node answered that it will not, or cannot.
+    /// The node returned an error response.
     #[error(transparent)]
-    Refused(#[from] Refused),
-    /// The connection failed, or the other side does not speak our language. A change may or may not have been made.
+    Refused(#[from] AdminError),
+    /// The connection failed or timed out, or the response was malformed. A requested change may or may not have taken
+    /// effect.
     #[error("the node in {folder} did not return a valid response: {problem}")]
     NoAnswer {
-        /// The data folder.
+        /// The data directory.
         folder: PathBuf,
-        /// What happened.
+        /// A description of the failure.
         problem: String,
     },
 }
@@ -63,11 +64,12 @@ pub struct Client {
 }
 
 impl Client {
-    /// Connects to the node whose data folder that is, or to the first running one of the cluster in that folder.
+    /// Connects to the node in a data directory. If the directory holds a development cluster, connects to the first of
+    /// its nodes that is running.
     #[boxed]
     pub async fn connect(folder: &Path) -> Result<Self, ClientError> {
         let mut failure = None;
-        let candidates = candidates(folder).map_err(|error| not_connected(folder.to_owned(), &error))?;
+        let candidates = candidates(folder).map_err(|error| connect_error(folder.to_owned(), &error))?;
         for candidate in candidates {
             match Self::connect_to(&candidate).await {
                 Ok(client) => return Ok(client),
@@ -83,25 +85,25 @@ impl Client {
         let folder = folder.to_owned();
         let stream = match socket::connect(&folder).await {
             Ok(stream) => stream,
-            Err(error) => return Err(not_connected(folder, &error)),
+            Err(error) => return Err(connect_error(folder, &error)),
         };
         match http1::handshake(TokioIo::new(stream)).await {
             Ok((sender, connection)) => {
                 drop(tokio::runtime::Handle::current().spawn(connection));
                 Ok(Client { folder, sender })
             }
-            Err(error) => Err(no_answer(folder, &error)),
+            Err(error) => Err(response_error(folder, &error)),
         }
     }
 
-    /// Asks for something.
+    /// Sends a GET request.
     pub async fn get<T: DeserializeOwned>(&mut self, path: &str) -> Result<T, ClientError> {
-        self.ask(Method::GET, path, Bytes::new()).await
+        self.request(Method::GET, path, Bytes::new()).await
     }
 
-    /// Creates something.
+    /// Sends a POST request with a JSON body.
     pub async fn post<T: DeserializeOwned>(&mut self, path: &str, body: &impl Serialize) -> Result<T, ClientError> {
-        self.post_within(ANSWER_TIMEOUT, path, body).await
+        self.post_within(RESPONSE_TIMEOUT, path, body).await
     }
 
     /// Sends a POST request that can take longer than other requests.
@@ -111,30 +113,35 @@ impl Client {
         path: &str,
         body: &impl Serialize,
     ) -> Result<T, ClientError> {
-        let body = serde_json::to_vec(body).map_err(|error| no_answer(self.folder.clone(), &error))?;
-        self.ask_within(timeout, Method::POST, path, body.into()).await
+        let body = serde_json::to_vec(body).map_err(|error| response_error(self.folder.clone(), &error))?;
+        self.request_within(timeout, Method::POST, path, body.into()).await
     }
 
-    /// Deletes something.
+    /// Sends a DELETE request whose response has no content.
     pub async fn delete(&mut self, path: &str) -> Result<(), ClientError> {
         self.delete_for(path).await
     }
 
-    /// Deletes something, and is told what.
+    /// Sends a DELETE request, and returns its response.
     pub async fn delete_for<T: DeserializeOwned>(&mut self, path: &str) -> Result<T, ClientError> {
-        self.ask(Method::DELETE, path, Bytes::new()).await
+        self.request(Method::DELETE, path, Bytes::new()).await
     }
 
     /// Sends a DELETE request that can take longer than other requests.
     pub async fn delete_within(&mut self, timeout: Duration, path: &str) -> Result<(), ClientError> {
-        self.ask_within(timeout, Method::DELETE, path, Bytes::new()).await
+        self.request_within(timeout, Method::DELETE, path, Bytes::new()).await
     }
 
-    async fn ask<T: DeserializeOwned>(&mut self, method: Method, path: &str, body: Bytes) -> Result<T, ClientError> {
-        self.ask_within(ANSWER_TIMEOUT, method, path, body).await
+    async fn request<T: DeserializeOwned>(
+        &mut self,
+        method: Method,
+        path: &str,
+        body: Bytes,
+    ) -> Result<T, ClientError> {
+        self.request_within(RESPONSE_TIMEOUT, method, path, body).await
     }
 
-    async fn ask_within<T: DeserializeOwned>(
+    async fn request_within<T: DeserializeOwned>(
         &mut self,
         timeout: Duration,
         method: Method,
@@ -142,16 +149,16 @@ impl Client {
         body: Bytes,
     ) -> Result<T, ClientError> {
         let folder = self.folder.clone();
-        let answer = tokio::time::timeout(timeout, self.exchange(method, path, body)).await;
-        let answer = answer.map_err(|_| no_answer(folder.clone(), &format!("timed out after {timeout:?}")))?;
-        let (status, bytes) = answer.map_err(|error| no_answer(folder.clone(), &*error))?;
-        let json = |error| no_answer(folder.clone(), &error);
+        let response = tokio::time::timeout(timeout, self.exchange(method, path, body)).await;
+        let response = response.map_err(|_| response_error(folder.clone(), &format!("timed out after {timeout:?}")))?;
+        let (status, bytes) = response.map_err(|error| response_error(folder.clone(), &*error))?;
+        let json = |error| response_error(folder.clone(), &error);
         if status.is_success() {
             return serde_json::from_slice(&bytes).map_err(json);
         }
-        let mut refused: Refused = serde_json::from_slice(&bytes).map_err(json)?;
-        refused.status = status.as_u16();
-        Err(refused.into())
+        let mut error: AdminError = serde_json::from_slice(&bytes).map_err(json)?;
+        error.status = status.as_u16();
+        Err(error.into())
     }
 
     #[boxed]
@@ -162,7 +169,7 @@ impl Client {
         body: Bytes,
     ) -> Result<(StatusCode, Bytes), Box<dyn std::error::Error + Send + Sync>> {
         let request = Request::builder().method(method).uri(path).header(header::HOST, "node");
-        // The connection is a task of its own, which may not be done with the answer before.
+        // The connection runs in a separate task, which may still be finishing the previous response.
         self.sender.ready().await?;
         let response = self.sender.send_request(request.body(Full::new(body))?).await?;
         let status = response.status();
@@ -170,27 +177,28 @@ impl Client {
     }
 }
 
-/// The folder itself, or the folders of the nodes in it. Fails where the caller may not look.
+/// The directories to try: `folder` itself if it has a socket, or else the node directories in it. Fails if the caller
+/// may not read `folder`.
 fn candidates(folder: &Path) -> io::Result<Vec<PathBuf>> {
     if folder.join(SOCKET_FILE).try_exists()? {
         return Ok(vec![folder.to_owned()]);
     }
     let entries = std::fs::read_dir(folder)?.flatten();
     let mut nodes: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
-    // Nodes where it may not look are tried, and say so.
-    let is_named_so = |path: &Path| {
+    // Inaccessible node directories are included, so that connecting to them reports the permission error.
+    let has_node_name = |path: &Path| {
         path.file_name()
             .is_some_and(|name| name.as_encoded_bytes().starts_with(b"node-"))
     };
     nodes.retain(|path| {
         let is_running = path.join(SOCKET_FILE).try_exists();
-        path.is_dir() && is_running.unwrap_or_else(|_| is_named_so(path))
+        path.is_dir() && is_running.unwrap_or_else(|_| has_node_name(path))
     });
     nodes.sort();
     Ok(nodes)
 }
 
-fn not_connected(folder: PathBuf, error: &io::Error) -> ClientError {
+fn connect_error(folder: PathBuf, error: &io::Error) -> ClientError {
     let is = |kinds: &[io::ErrorKind]| kinds.contains(&error.kind());
     if is(&[io::ErrorKind::NotFound, io::ErrorKind::ConnectionRefused]) {
         ClientError::NotRunning { folder }
@@ -199,11 +207,11 @@ fn not_connected(folder: PathBuf, error: &io::Error) -> ClientError {
     } else if is(&[io::ErrorKind::NotADirectory]) {
         ClientError::NoFolder { path: folder }
     } else {
-        no_answer(folder, error)
+        response_error(folder, error)
     }
 }
 
-fn no_answer(folder: PathBuf, problem: &(impl ToString + ?Sized)) -> ClientError {
+fn response_error(folder: PathBuf, problem: &(impl ToString + ?Sized)) -> ClientError {
     let problem = problem.to_string();
     ClientError::NoAnswer { folder, problem }
 }

@@ -1,22 +1,20 @@
-//! What a node tells its operators, and what they tell it, is read as it was written: any of it, whether or not it makes
-//! sense. What is said of layouts is in `layout/encodings.rs`.
+//! Property tests: arbitrary admin requests and responses, including meaningless ones, survive a JSON round trip.
+//! `layout/encodings.rs` covers the layout types.
 
 use proptest::prelude::{any, prop_assert, prop_assert_eq, proptest};
 use trellis_cluster::WorkerReport;
 use trellis_cluster::folder::NodeName;
-use trellis_env::choices::Choices;
-use trellis_env::choices::is_kept_as_json;
+use trellis_env::choices::{Choices, is_kept_as_json};
 use trellis_storage::FolderState;
 use trellis_store::{KeySummary, ShardReport};
-use trellis_strategies::any_value;
-use trellis_strategies::made;
+use trellis_strategies::{any_value, from_choices};
 
 use crate::layout::Transition;
 use crate::status::LayoutStatus;
 use crate::status::copies::CopiesStatus;
 use crate::{
-    BlockFolderStatus, BucketSummary, ForgetNode, ForgottenNode, HealthReport, KeySecret, NewBucket, NewKeyName,
-    NewKeyRights, NewNode, NewRight, NodeStatus, Refused, Status, StorageStatus,
+    AdminError, BlockFolderStatus, BucketSummary, ForgetNode, ForgottenNode, HealthReport, KeySecret, NewBucket,
+    NewKeyName, NewKeyRights, NewNode, NewRight, NodeStatus, Status, StorageStatus,
 };
 
 pub(crate) fn node(choices: &mut Choices) -> NodeStatus {
@@ -31,7 +29,7 @@ pub(crate) fn node(choices: &mut Choices) -> NodeStatus {
         name: choices.any(),
         address: choices.any(),
         state: choices.any(),
-        // Whole microseconds, as they are measured.
+        // Round-trip times are measured in whole microseconds.
         round_trip_ms: choices.any::<Option<u32>>().map(|us| f64::from(us) / 1e3),
         last_heard_ms: choices.any(),
         connections_lost: choices.any(),
@@ -125,8 +123,8 @@ fn new_node(choices: &mut Choices) -> NewNode {
 
 proptest! {
     #[test]
-    fn what_a_node_tells_of_itself_and_of_others_comes_back(
-        status in made(status),
+    fn status_responses_round_trip(
+        status in from_choices(status),
         copies in any_value::<CopiesStatus>(),
         health in any_value::<HealthReport>(),
         workers in any_value::<Vec<WorkerReport>>(),
@@ -139,7 +137,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_told_of_keys_and_buckets_comes_back(
+    fn key_and_bucket_responses_round_trip(
         keys in any_value::<Vec<KeySummary>>(),
         buckets in any_value::<Vec<BucketSummary>>(),
         shards in any_value::<ShardReport>(),
@@ -149,27 +147,27 @@ proptest! {
         is_kept_as_json(&keys, cut);
         is_kept_as_json(&buckets, cut);
         is_kept_as_json(&shards, cut);
-        // Its status is that of the answer.
-        is_kept_as_json(&Refused { status: 0, message }, cut);
+        // The status is sent as the HTTP status, not in the body.
+        is_kept_as_json(&AdminError { status: 0, message }, cut);
     }
 
-    /// It is never printed for debugging, so it is compared here.
+    /// `KeySecret` does not implement `Debug`, so the shared round-trip helper cannot check it.
     #[test]
-    fn the_secret_of_a_new_key_comes_back((id, name, secret) in any_value::<(String, String, String)>()) {
+    fn key_secret_round_trips((id, name, secret) in any_value::<(String, String, String)>()) {
         let key = KeySecret { id, name, secret };
         let json = serde_json::to_string(&key).unwrap();
         prop_assert!(serde_json::from_str::<KeySecret>(&json).unwrap() == key);
     }
 
     #[test]
-    fn a_new_key_is_asked_for_as_the_first_version_expects_it(name in any::<String>()) {
-        let asked = serde_json::to_value(NewKeyName { name: name.clone(), creates_buckets: true, operator: false }).unwrap();
-        prop_assert_eq!(asked, serde_json::json!({ "name": name }));
+    fn default_key_request_has_only_the_fields_of_the_first_version(name in any::<String>()) {
+        let request = serde_json::to_value(NewKeyName { name: name.clone(), creates_buckets: true, operator: false }).unwrap();
+        prop_assert_eq!(request, serde_json::json!({ "name": name }));
     }
 
     #[test]
-    fn what_operators_want_of_a_node_comes_back(
-        node in made(new_node),
+    fn admin_requests_round_trip(
+        node in from_choices(new_node),
         forget in any_value::<ForgetNode>(),
         forgotten in any_value::<ForgottenNode>(),
         key in any_value::<NewKeyName>(),

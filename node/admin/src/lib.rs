@@ -1,13 +1,15 @@
-//! What a node tells its operators, and what they tell it.
+//! The admin API, the web console and the Prometheus metrics of a node.
 //!
-//! The admin API is HTTP with JSON, in two places. Commands use a Unix socket, `admin.sock` in the data folder: the kernel
-//! says who is at its other end, so that they need no key. Only the user that the node runs as and root are served there.
+//! The admin API is JSON over HTTP, and has two listeners.
 //!
-//! Browsers and programs use a port, `port.rs`, where requests are signed with an access key or carry a token. Operators may
-//! do the same there as at the socket; what others may is listed one by one in `api/owners.rs`. A browser adds neither signatures
-//! nor tokens by itself, so that a page of another site cannot have it send anything that counts.
+//! - The CLI uses a Unix socket, `admin.sock` in the data directory. The kernel identifies the peer, so no key is
+//!   needed. Only root and the user that runs the node may connect.
+//! - Browsers and applications use the admin port (`port.rs`), where a request is signed with an access key or carries
+//!   a token. Operators have the same access as on the socket. `api/owners.rs` lists every route that other keys may
+//!   use. Browsers never attach a signature or a token automatically, so cross-site request forgery is not possible.
 //!
-//! [`Observer`] is the node as seen from here, [`serve`] answers at the socket, [`Client`] asks there.
+//! [`AdminContext`] gives the handlers access to the running node, [`serve`] listens on the socket, and [`Client`]
+//! connects to it.
 //!
 //! This crate is internal: its interface can change in any release. Other programs use `trellis-node`.
 
@@ -16,12 +18,12 @@ mod client;
 pub mod console;
 #[cfg(test)]
 pub(crate) mod encodings;
+mod error;
 pub mod layout;
 pub mod metrics;
 mod outage;
 pub mod plan;
 mod port;
-mod refusal;
 #[cfg(test)]
 mod schemas;
 mod socket;
@@ -30,17 +32,15 @@ pub mod status;
 // The loom tests include some files of this crate, and supply their own `crate::sync`.
 use trellis_env::sync;
 
-pub use api::buckets::BucketReport;
-pub use api::buckets::{BucketDetails, NamedKey};
+pub use api::buckets::{BucketDetails, BucketReport, NamedKey};
 pub use api::clock::ConfirmedDate;
 pub use api::discard::DiscardVersion;
 pub use api::documents::{BucketDocuments, ConfirmLifecycle, Documents};
 pub use api::exposure::Exposure;
 pub use api::forget::{ForgetNode, ForgottenNode};
-pub use api::import::NewImportedKey;
-pub use api::import::{ImportCheck, ImportState, ImportedSecret, check_key_id, check_key_secret};
+pub use api::import::{ImportCheck, ImportState, ImportedSecret, NewImportedKey, check_key_id, check_key_secret};
 pub use api::me::{Me, MyBucket};
-pub use api::purge::{PurgePage, PurgeRequest, not_purgeable};
+pub use api::purge::{PurgePage, PurgeRequest, not_purgeable_message};
 pub use api::search::{SearchMatch, SearchRequest, SearchResults};
 pub use api::secrets::NewSecret;
 pub use api::shards::{MergeShards, SplitShard};
@@ -49,25 +49,23 @@ pub use api::versioning::{
     BucketVersioning, DefaultRetention, NewVersioning, ObjectLock, RetentionMode, VersioningReport, VersioningStatus,
 };
 pub use api::{AdminServer, serve};
-pub use api::{buckets::bucket_name, check_key_name, exposure::blocked, key_names::matching};
+pub use api::{buckets::bucket_name, check_key_name, exposure::public_access_blocked_message, key_names::matching};
 pub use client::{Client, ClientError};
+pub use error::AdminError;
 pub use port::AdminPages;
-pub use refusal::Refused;
 pub use socket::{SOCKET_FILE, SocketError};
+pub use status::context::{AdminContext, MeasuredFolders, NodeComponents};
 pub use status::disks::{DiskMonitor, Disks};
 pub use status::health::{Cause, HealthReport, RedundancyReport, RedundancyState};
-pub use status::no_role::NoRole;
-pub use status::no_role::tell_removal;
-pub use status::nodes::elsewhere;
-pub use status::nodes::{called, names};
-pub use status::observer::{MeasuredFolders, Observer, Seen};
-pub use status::odd::{Odd, Shared};
+pub use status::mismatch::{ClusterSetting, SettingMismatch};
+pub use status::no_role::{NoRole, log_removal};
+pub use status::nodes::{describe_address_conflict, find_nodes, names};
 pub use status::uploads::UploadsStatus;
 pub use status::verdict::{Assessment, Problem, ProblemKind, Verdict};
-pub use status::warnings::tell_warnings;
+pub use status::warnings::log_warnings;
 pub use status::{
-    BlockFolderStatus, BucketSummary, HealthState, HealthStatus, KeySecret, LayoutStatus, NewAlias, NewBucket,
-    NewBucketKey, NewInvitation, NewKeyEnd, NewKeyName, NewKeyRights, NewNode, NewRight, NodeRole, NodeStatus, Printed,
-    RightSummary,
+    BlockFolderStatus, BucketSummary, HealthState, HealthStatus, InvitationResponse, KeySecret, LayoutStatus, NewAlias,
+    NewBucket, NewBucketKey, NewInvitation, NewKeyEnd, NewKeyName, NewKeyRights, NewNode, NewRight, NodeRole,
+    NodeStatus, RightSummary,
 };
-pub use status::{DisksTold, LinkState, NodeDisks, NodeWork, Overall, Status, StorageStatus};
+pub use status::{DiskReportState, LegacyVerdict, LinkState, NodeDisks, NodeWork, Status, StorageStatus};

@@ -12,7 +12,7 @@ use hyper::Method;
 use trellis_s3api::bucket::{AccessKey, BucketCreation, Credential, Secret};
 use trellis_store::KeySummary;
 
-use crate::status::observer::Observer;
+use crate::status::context::AdminContext;
 
 /// The routes that report only the state and the load of nodes and disks.
 const ROUTES: [&str; 4] = ["/v1/status", "/v1/layout", "/v1/nodes", "/v1/traffic"];
@@ -37,7 +37,7 @@ pub(crate) fn is_diagnostic(method: &Method, path: &str) -> bool {
 
 impl Operators {
     /// Records the result of looking up a key with a quorum.
-    pub fn record(&self, id: &AccessKey, found: Option<(KeySummary, Secret)>, at: Duration) {
+    pub(crate) fn record(&self, id: &AccessKey, found: Option<(KeySummary, Secret)>, at: Duration) {
         let mut verified = self.verified();
         verified.retain(|known, verified| known != id && at.saturating_sub(verified.at) < VERIFIED_TTL);
         if let Some((key, secret)) = found.filter(|(key, _)| key.operator) {
@@ -46,15 +46,15 @@ impl Operators {
     }
 
     /// An operator key that has not expired, as far as this node knows.
-    pub fn find(&self, observer: &Observer, id: &AccessKey) -> Option<(KeySummary, Credential)> {
-        let replica = observer.store().stale_key(id);
-        let (key, secret) = replica.unwrap_or_else(|| self.recent(id, observer.uptime()))?;
+    pub(crate) fn find(&self, context: &AdminContext, id: &AccessKey) -> Option<(KeySummary, Credential)> {
+        let replica = context.store().stale_key(id);
+        let (key, secret) = replica.unwrap_or_else(|| self.recent(id, context.uptime()))?;
         let credential = Credential {
             secret,
             bucket_creation: BucketCreation::Denied,
             rate: key.rate,
         };
-        let is_expired = key.ends_ms.is_some_and(|ends_ms| observer.now_ms() >= ends_ms);
+        let is_expired = key.ends_ms.is_some_and(|ends_ms| context.now_ms() >= ends_ms);
         (key.operator && !is_expired).then_some((key, credential))
     }
 

@@ -1,4 +1,4 @@
-//! The admin API and the console over HTTP, for who can show an access key or a token.
+//! The admin API and the console on the admin port. API requests are authenticated with an access key or a token.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use hyper::{Method, Response, StatusCode};
 use trellis_env::boxed;
 use trellis_s3api::bucket::{AccessKey, Credential};
 use trellis_s3api::error::StoreError;
-use trellis_s3api::portal::{Pages, Unproven, Visit, Visitor};
+use trellis_s3api::portal::{PortalCaller, PortalError, PortalHandler, PortalRequest};
 use trellis_s3api::store::ObjectStore;
 use trellis_store::KeySummary;
 
@@ -18,17 +18,17 @@ use crate::api::me::Me;
 use crate::api::tokens::{self, TokenSummary};
 use crate::api::{ME, openapi, owners, response, route, to_json};
 use crate::console;
+use crate::error::{AdminError, admin_error};
 use crate::outage::{Operators, is_diagnostic};
-use crate::refusal::{Refused, refused};
-use crate::status::observer::Observer;
+use crate::status::context::AdminContext;
 
 const CONSOLE: &str = "/console/";
 
-/// What a node answers on its admin port, besides S3.
+/// The handler for all requests on the admin port other than S3 requests.
 #[derive(Clone)]
-pub struct AdminPages(Observer, Arc<Operators>);
+pub struct AdminPages(AdminContext, Arc<Operators>);
 
-impl Pages for AdminPages {
+impl PortalHandler for AdminPages {
     async fn credential(
         &self,
         request: &Parts,
@@ -42,38 +42,38 @@ impl Pages for AdminPages {
         self.or_local(stored, local).await
     }
 
-    async fn answer(&self, visit: Result<Visit, Unproven>) -> Response<Bytes> {
-        let visit = match visit {
-            Ok(visit) => visit,
-            Err(unproven) => return response(Err(refused(unproven.status, unproven.message))),
+    async fn answer(&self, request: Result<PortalRequest, PortalError>) -> Response<Bytes> {
+        let request = match request {
+            Ok(request) => request,
+            Err(error) => return response(Err(admin_error(error.status, error.message))),
         };
-        let (method, path) = (&visit.method, visit.uri.path());
+        let (method, path) = (&request.method, request.uri.path());
         if path.starts_with("/v1/") {
-            let result = self.call(&visit).await;
-            let is_stranger = matches!(&result, Err(refused) if refused.status == StatusCode::UNAUTHORIZED);
+            let result = self.call(&request).await;
+            let is_unauthenticated = matches!(&result, Err(error) if error.status == StatusCode::UNAUTHORIZED);
             let mut response = response(result);
             let headers = response.headers_mut();
             headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-            if is_stranger {
+            if is_unauthenticated {
                 headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static("AWS4-HMAC-SHA256, Bearer"));
             }
             return response;
         }
         if ![Method::GET, Method::HEAD].contains(method) {
-            return response(Err(nothing_there(method, path)));
+            return response(Err(not_found_error(method, path)));
         }
         if ["/", "/console"].contains(&path) {
-            return to_console();
+            return redirect_to_console();
         }
         let page = path.strip_prefix(CONSOLE);
-        let page = page.and_then(|page| console::serve(page, &visit.headers));
-        page.unwrap_or_else(|| response(Err(nothing_there(method, path))))
+        let page = page.and_then(|page| console::serve(page, &request.headers));
+        page.unwrap_or_else(|| response(Err(not_found_error(method, path))))
     }
 }
 
 impl AdminPages {
-    pub fn new(observer: Observer) -> Self {
-        AdminPages(observer, Arc::default())
+    pub fn new(context: AdminContext) -> Self {
+        AdminPages(context, Arc::default())
     }
 
     /// The result of a quorum read or, during an outage, the local value.
@@ -93,78 +93,78 @@ impl AdminPages {
     }
 
     /// The access key that signed a request, unless it has been deleted or has expired.
-    async fn signer(&self, visit: &Visit, id: &AccessKey) -> Result<Option<KeySummary>, StoreError> {
-        let AdminPages(observer, operators) = self;
-        if !is_diagnostic(&visit.method, visit.uri.path()) {
-            return observer.store().key_now(id).await;
+    async fn signer(&self, request: &PortalRequest, id: &AccessKey) -> Result<Option<KeySummary>, StoreError> {
+        let AdminPages(context, operators) = self;
+        if !is_diagnostic(&request.method, request.uri.path()) {
+            return context.store().key_now(id).await;
         }
         let read = async {
-            let key = observer.store().key_now(id).await?;
-            let secret = observer.store().credential(id).await?.map(|found| found.secret);
-            operators.record(id, key.clone().zip(secret), observer.uptime());
+            let key = context.store().key_now(id).await?;
+            let secret = context.store().credential(id).await?.map(|found| found.secret);
+            operators.record(id, key.clone().zip(secret), context.uptime());
             Ok(key)
         };
-        let local = || operators.find(observer, id).map(|(key, _)| key);
+        let local = || operators.find(context, id).map(|(key, _)| key);
         self.or_local(read, local).await
     }
 
     #[boxed]
-    async fn call(&self, visit: &Visit) -> Result<Bytes, Refused> {
-        let (observer, method, path) = (&self.0, &visit.method, visit.uri.path());
+    async fn call(&self, request: &PortalRequest) -> Result<Bytes, AdminError> {
+        let (context, method, path) = (&self.0, &request.method, request.uri.path());
         if (method, path) == (&Method::GET, openapi::PATH) {
             return Ok(Bytes::from_static(openapi::DOCUMENT.as_bytes()));
         }
-        let (who, result) = match &visit.visitor {
-            Visitor::Stranger => return Err(stranger()),
-            Visitor::Key(key) => {
-                let me = self.signer(visit, key).await?.ok_or_else(stranger)?;
+        let (who, result) = match &request.visitor {
+            PortalCaller::Stranger => return Err(unauthenticated_error()),
+            PortalCaller::Key(key) => {
+                let me = self.signer(request, key).await?.ok_or_else(unauthenticated_error)?;
                 let result = match me.operator && path != ME {
-                    true => route(observer, &Actor::of_key(&me), method, path, &visit.body).await,
-                    false => owners::route(observer, me, method, path, &visit.body).await,
+                    true => route(context, &Actor::of_key(&me), method, path, &request.body).await,
+                    false => owners::route(context, me, method, path, &request.body).await,
                 };
                 (key.0.clone(), result)
             }
-            Visitor::Bearer(token) => {
-                let token = tokens::find(observer, token).await?.ok_or_else(ended)?;
+            PortalCaller::Bearer(token) => {
+                let token = tokens::find(context, token).await?.ok_or_else(invalid_token_error)?;
                 let who = format!("token {}", token.name);
                 let result = match (method, path) {
-                    (&Method::GET, ME) => Ok(to_json(&Me::of_token(observer, token))),
+                    (&Method::GET, ME) => Ok(to_json(&Me::of_token(context, token))),
                     _ if token.scope.covers(method, path) => {
-                        route(observer, &Actor::of_token(&token), method, path, &visit.body).await
+                        route(context, &Actor::of_token(&token), method, path, &request.body).await
                     }
-                    _ => Err(beyond(&token)),
+                    _ => Err(scope_error(&token)),
                 };
                 (who, result)
             }
         };
         if *method != Method::GET {
-            let status = result.as_ref().err().map_or(200, |refused| refused.status);
+            let status = result.as_ref().err().map_or(200, |error| error.status);
             tracing::info!(who, %method, path, status, "admin request");
         }
         result
     }
 }
 
-fn stranger() -> Refused {
+fn unauthenticated_error() -> AdminError {
     let message = "sign the request with an access key (AWS Signature Version 4, service s3), or send a bearer token";
-    refused(StatusCode::UNAUTHORIZED, message.to_owned())
+    admin_error(StatusCode::UNAUTHORIZED, message.to_owned())
 }
 
-fn ended() -> Refused {
+fn invalid_token_error() -> AdminError {
     let message = "the token is unknown or has expired; create one with `trellis token create` on a node";
-    refused(StatusCode::UNAUTHORIZED, message.to_owned())
+    admin_error(StatusCode::UNAUTHORIZED, message.to_owned())
 }
 
-fn beyond(token: &TokenSummary) -> Refused {
+fn scope_error(token: &TokenSummary) -> AdminError {
     let message = format!("the scope of the token {} does not cover this request", token.name);
-    refused(StatusCode::FORBIDDEN, message)
+    admin_error(StatusCode::FORBIDDEN, message)
 }
 
-fn nothing_there(method: &Method, path: &str) -> Refused {
-    refused(StatusCode::NOT_FOUND, format!("there is no {method} {path}"))
+fn not_found_error(method: &Method, path: &str) -> AdminError {
+    admin_error(StatusCode::NOT_FOUND, format!("there is no {method} {path}"))
 }
 
-fn to_console() -> Response<Bytes> {
+fn redirect_to_console() -> Response<Bytes> {
     let mut response = Response::new(Bytes::new());
     *response.status_mut() = StatusCode::FOUND;
     response

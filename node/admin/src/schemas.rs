@@ -112,7 +112,7 @@ pub(crate) enum WebsiteScope {
 
 /// The writes that a node accepts, given its free space.
 #[derive(Serialize, JsonSchema)]
-#[serde(remote = "storage::Taking", rename_all = "kebab-case")]
+#[serde(remote = "storage::WriteAdmission", rename_all = "kebab-case")]
 #[schemars(rename = "WriteAdmission")]
 pub(crate) enum WriteAdmission {
     /// All writes.
@@ -144,7 +144,7 @@ mod tests {
             rate in any_value::<bucket::Rate>(),
             setting in any_value::<exposure::PublicThrough>(),
             scope in any_value::<exposure::WebsiteScope>(),
-            admission in any_value::<storage::Taking>(),
+            admission in any_value::<storage::WriteAdmission>(),
         ) {
             for (mirror, original) in [
                 (Usage::serialize(&usage, Serializer), to_value(usage)),

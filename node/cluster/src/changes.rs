@@ -1,7 +1,7 @@
-//! A signal that something changed, for several who wait.
+//! A change notification with any number of subscribers.
 //!
-//! Waiters are woken in the order in which they began to wait. Tokio's own channel for this leaves the order to chance,
-//! and a run of the simulation could not be repeated.
+//! Subscribers are woken in the order in which they started to wait. Tokio's watch channel wakes them in random order,
+//! which would make simulation runs irreproducible.
 
 use crate::sync::{Arc, AtomicU64, Notify, Ordering};
 
@@ -15,7 +15,7 @@ struct Shared {
     notify: Notify,
 }
 
-/// What one who waits has seen of it.
+/// A subscription to a change notification. It tracks which changes its owner has seen.
 #[derive(Debug)]
 pub struct Changes {
     shared: Arc<Shared>,
@@ -23,13 +23,13 @@ pub struct Changes {
 }
 
 impl Signal {
-    /// Something changed.
+    /// Notifies all subscribers of a change.
     pub fn changed(&self) {
         self.0.count.fetch_add(1, Ordering::SeqCst);
         self.0.notify.notify_waiters();
     }
 
-    /// For one more who waits. What changed until now has been seen.
+    /// Creates a subscription that treats all earlier changes as seen.
     pub(crate) fn subscribe(&self) -> Changes {
         Changes {
             seen: self.0.count.load(Ordering::SeqCst),
@@ -39,16 +39,16 @@ impl Signal {
 }
 
 impl Changes {
-    /// What changed until now has been seen.
+    /// Marks all changes so far as seen.
     pub fn mark_unchanged(&mut self) {
         self.seen = self.shared.count.load(Ordering::SeqCst);
     }
 
-    /// Returns when something changed that was not seen.
+    /// Waits until there is a change that has not been seen.
     pub async fn changed(&mut self) {
         let notified = self.shared.notify.notified();
         let mut notified = std::pin::pin!(notified);
-        // From here on no change is missed: either it is counted already, or it wakes this future.
+        // No change is missed after this point: it is either in the count already, or wakes this future.
         notified.as_mut().enable();
         if self.shared.count.load(Ordering::SeqCst) == self.seen {
             notified.await;

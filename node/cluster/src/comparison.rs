@@ -1,56 +1,57 @@
-//! Compares what this node holds of a partition with what others hold: for repairs with the other replicas, for a sync with
-//! its sources.
+//! Compares the digests of this node's copy of a partition with those of other nodes: the other replicas for
+//! anti-entropy repair, or the sources for a sync.
 //!
-//! All of them are asked at once, so that what is written meanwhile shows as a difference as seldom as may be. They tell the
-//! roots of their trees; only where these say too little, leaves are asked for. What follows from it is decided by
-//! [`trellis_spec::digest::comparison`], and for syncs by [`Sources::compare`].
+//! All nodes are queried concurrently, so that writes in flight rarely appear as differences. Each node returns the
+//! root of its digest tree, and leaves are requested only if the roots are inconclusive.
+//! [`trellis_spec::digest::comparison`] evaluates the result for repairs, and [`Sources::compare`] for syncs.
 
 use std::time::Duration;
 
 use trellis_env::seeded::NodeRules;
 use trellis_link::Lane;
-use trellis_spec::digest::comparison::{Comparison, Roots, Summary, Summed};
+use trellis_spec::digest::comparison::{Comparison, DigestScope, Roots, Summary};
 use trellis_spec::digest::leaves::{Digest, LeafSet, Tree};
-use trellis_spec::layout::{Compared, Sources};
+use trellis_spec::layout::{DigestComparison, Sources};
 use trellis_spec::local::Fences;
-use trellis_spec::peer::{Answer, Call};
+use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::{NodeId, Verdict, Vote};
 use trellis_spec::row::Row;
 use trellis_spec::stamp::Stamp;
 use trellis_spec::tombstone::Periods;
 
 use crate::coordinator::Coordinator;
-use crate::coordinator::quorum::poll::Told;
+use crate::coordinator::quorum::poll::Replies;
 use crate::coordinator::routing::place::Place;
 use crate::replica::Replica;
 
-/// How long a root may take: a partition may have to be read for it, and the disk be asked for each of its blocks.
-const ROOT_WITHIN: Duration = Duration::from_secs(900);
-/// How long leaves may take whose root was told before.
-const LEAVES_WITHIN: Duration = Duration::from_secs(10);
+/// The timeout for a root. The replica may first have to read the whole partition, and check each of its blocks on
+/// disk.
+const ROOT_TIMEOUT: Duration = Duration::from_secs(900);
+/// The timeout for the leaves of a root that the replica has already returned.
+const LEAVES_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A root, and the floor of a partition of rows.
+/// The root of a digest tree, and the purge watermark if the partition holds rows.
 type Root = (Digest, Stamp);
 
 /// Schedules an immediate comparison of every partition on this node.
 pub fn compare_now(replica: &Replica) {
-    replica.repairs().looks.doubt(&replica.partitions_of_blocks());
+    replica.repairs().disk_scans.invalidate(&replica.partitions_of_blocks());
     replica.repairs().compare_all(&replica.layouts().now());
 }
 
 /// Marks this node's block partitions as unverified and schedules their comparison. Called after a disk change.
 pub fn recheck_blocks(replica: &Replica) {
-    replica.repairs().doubt(&replica.partitions_of_blocks());
+    replica.repairs().report_loss(&replica.partitions_of_blocks());
 }
 
 /// The result of a comparison with the other replicas.
 pub(crate) struct Difference {
-    /// The leaves in which this node may lack something.
+    /// The leaves in which this node may be missing data.
     pub doubtful: LeafSet,
     /// Whether one quorum had the same rows as this node in all leaves.
     pub(crate) has_same_root: bool,
     /// What the digests of the last round covered. Those of earlier rounds covered all rows.
-    pub summed: Summed,
+    pub scope: DigestScope,
 }
 
 impl Difference {
@@ -64,48 +65,48 @@ impl Difference {
 /// Returns `None` if too few replicas respond.
 pub(crate) async fn compare(coordinator: &Coordinator, place: &Place) -> Option<Difference> {
     let replica = &coordinator.replica;
-    let lacking = replica.repairs().copies.lacking(place.partition);
-    let first = compare_once(coordinator, place, Summed::ALL_ROWS).await?;
-    // What was missing here before is not on its way.
-    if first.doubtful.is_empty() || !first.doubtful.both(&lacking).is_empty() {
+    let missing = replica.repairs().copies.missing_leaves(place.partition);
+    let first = compare_once(coordinator, place, DigestScope::ALL_ROWS).await?;
+    // Data that was already missing in the previous comparison is not in flight, so waiting would not help.
+    if first.doubtful.is_empty() || !first.doubtful.both(&missing).is_empty() {
         return Some(first);
     }
     // Writes that were in flight have usually reached every replica after this delay.
-    let patience = Duration::from_millis(coordinator.limits.patience_ms);
-    coordinator.env.clock.sleep(patience).await;
-    let second = first.and(compare_once(coordinator, place, Summed::ALL_ROWS).await?);
+    let straggler_timeout = Duration::from_millis(coordinator.limits.patience_ms);
+    coordinator.env.clock.sleep(straggler_timeout).await;
+    let second = first.and(compare_once(coordinator, place, DigestScope::ALL_ROWS).await?);
     if second.doubtful.is_empty() || replica.is_of_blocks(place.partition) {
         return Some(second);
     }
     // Old tombstones can also make digests differ when nothing is missing.
-    let summed = match replica.has_purged_during_comparison(place.partition) {
+    let scope = match replica.has_purged_during_comparison(place.partition) {
         // Replicas purge one after another. A repair would restore the tombstones, and interrupt the purge.
         true => without_old_tombstones(coordinator),
         // Older releases include old tombstones only in the digests for a sync.
-        false => Summed::Everything,
+        false => DigestScope::Everything,
     };
-    Some(second.and(compare_once(coordinator, place, summed).await?))
+    Some(second.and(compare_once(coordinator, place, scope).await?))
 }
 
-fn without_old_tombstones(coordinator: &Coordinator) -> Summed {
+fn without_old_tombstones(coordinator: &Coordinator) -> DigestScope {
     let periods = Periods::of_age(coordinator.limits.tombstone_age_us());
-    Summed::Values {
+    DigestScope::Values {
         tombstones_since_us: periods.compared_since(coordinator.env.clock.wall_us()),
     }
 }
 
-async fn compare_once(coordinator: &Coordinator, place: &Place, summed: Summed) -> Option<Difference> {
+async fn compare_once(coordinator: &Coordinator, place: &Place, scope: DigestScope) -> Option<Difference> {
     let comparison = Comparison {
         me: coordinator.me(),
         sets: &place.sets,
     };
-    // A repair that is not needed costs more than waiting for those who may show that.
-    let told = summaries(coordinator, place, comparison, summed, ROOT_WITHIN).await?;
-    let roots = told.iter().map(|(node, summary)| (*node, summary.tree.root()));
+    // An unnecessary repair costs more than waiting for the replicas whose roots could rule it out.
+    let replies = summaries(coordinator, place, comparison, scope, ROOT_TIMEOUT).await?;
+    let roots = replies.iter().map(|(node, summary)| (*node, summary.tree.root()));
     Some(Difference {
-        doubtful: comparison.doubtful(&told)?,
-        has_same_root: comparison.judge(&roots.collect(), |_| true) == Roots::Alike,
-        summed,
+        doubtful: comparison.doubtful(&replies)?,
+        has_same_root: comparison.evaluate_roots(&roots.collect(), |_| true) == Roots::Alike,
+        scope,
     })
 }
 
@@ -117,146 +118,171 @@ pub(crate) async fn newest_fences(coordinator: &Coordinator, place: &Place) -> O
         limit: u32::MAX,
         gate: None,
     };
-    let read = |answer| {
-        let Answer::Scanned(page) = answer else { return None };
+    let read = |call_reply| {
+        let CallReply::Scanned(page) = call_reply else {
+            return None;
+        };
         page.bound.is_none().then_some(page.rows)
     };
-    let is_quorum = |told: &Told<_>| {
-        let vote = |node| if told.contains_key(&node) { Vote::Yes } else { Vote::No };
+    let is_quorum = |replies: &Replies<_>| {
+        let vote = |node| {
+            if replies.contains_key(&node) {
+                Vote::Yes
+            } else {
+                Vote::No
+            }
+        };
         place.sets.verdict(vote) == Verdict::Reached
     };
-    let asked = place.sets.members().into_iter().map(|node| (node, scan.clone()));
-    let told = coordinator
-        .poll(place, Lane::Control, asked, LEAVES_WITHIN, read, is_quorum)
+    let queried = place.sets.members().into_iter().map(|node| (node, scan.clone()));
+    let replies = coordinator
+        .poll(place, Lane::Control, queried, LEAVES_TIMEOUT, read, is_quorum)
         .await;
     let mut newest = Fences::new();
-    for (_, row) in told.values().flatten() {
+    for (_, row) in replies.values().flatten() {
         if let Some(Row::Fence(fence)) = row.content.live() {
             let version = newest.entry(fence.shard).or_default();
             *version = fence.version.max(*version);
         }
     }
-    is_quorum(&told).then_some(newest)
+    is_quorum(&replies).then_some(newest)
 }
 
-/// What a sync from these sources has to pull; nothing if too few answered. Clients need the older replicas until it is
-/// over: one that is slow holds nobody up.
-pub(crate) async fn compare_to_sync(coordinator: &Coordinator, place: &Place, sources: &Sources) -> Option<Compared> {
+/// Determines what a sync must pull from these sources. Returns `None` if too few respond.
+///
+/// Clients depend on the old replicas until the sync has finished, so it does not wait long for a slow source.
+pub(crate) async fn compare_to_sync(
+    coordinator: &Coordinator,
+    place: &Place,
+    sources: &Sources,
+) -> Option<DigestComparison> {
     let comparison = Comparison {
         me: coordinator.me(),
         sets: sources.pulled_sets(),
     };
-    let patience = Duration::from_millis(coordinator.limits.patience_ms);
-    let told = summaries(coordinator, place, comparison, Summed::Everything, patience).await?;
-    let own = &told.get(&comparison.me)?.tree;
+    let straggler_timeout = Duration::from_millis(coordinator.limits.patience_ms);
+    let replies = summaries(
+        coordinator,
+        place,
+        comparison,
+        DigestScope::Everything,
+        straggler_timeout,
+    )
+    .await?;
+    let own = &replies.get(&comparison.me)?.tree;
     match coordinator.replica.is_of_blocks(place.partition) {
-        true => sources.compare_references::<NodeRules>(own, &told),
-        false => sources.compare::<NodeRules>(own, &told),
+        true => sources.compare_references::<NodeRules>(own, &replies),
+        false => sources.compare::<NodeRules>(own, &replies),
     }
 }
 
-/// What this node and the others tell of their copies; nothing if that is too little. Once a quorum has the root of this
-/// node, nobody else is waited for; once it has told other roots, others are for as long as `patience`.
+/// Collects the summaries of this node and the other replicas. Returns `None` if too few respond.
+///
+/// Collection ends as soon as a quorum has the same root as this node. Once a quorum has returned different roots, the
+/// remaining nodes get `straggler_timeout` to respond.
 async fn summaries(
     coordinator: &Coordinator,
     place: &Place,
     comparison: Comparison<'_>,
-    summed: Summed,
-    patience: Duration,
-) -> Option<Told<Summary>> {
-    // Nobody waits for those who cannot tell now, or gave no answer when they were last asked anything, as it is now.
-    let judge = |told: &Told<Option<Root>>| {
-        let away = coordinator.replica.repairs().contact.away(|node| node != comparison.me);
-        comparison.judge(&roots(told), |node| told.contains_key(&node) || away.contains(&node))
+    scope: DigestScope,
+    straggler_timeout: Duration,
+) -> Option<Replies<Summary>> {
+    // Do not wait for nodes that cannot compute a root now, or whose latest request of any kind went unanswered.
+    let evaluate = |replies: &Replies<Option<Root>>| {
+        let unreachable = coordinator.replica.repairs().contact.away(|node| node != comparison.me);
+        comparison.evaluate_roots(&roots(replies), |node| {
+            replies.contains_key(&node) || unreachable.contains(&node)
+        })
     };
-    if judge(&Told::new()) == Roots::TooFew {
+    if evaluate(&Replies::new()) == Roots::TooFew {
         return None;
     }
     let mut members = comparison.sets.members();
     if !members.contains(&comparison.me) {
         members.push(comparison.me);
     }
-    let ask = members.into_iter().map(|node| (node, Call::Digest(summed)));
+    let requests = members.into_iter().map(|node| (node, Call::Digest(scope)));
     let mut quorum_since = None;
-    let is_enough = |told: &Told<Option<Root>>| {
+    let is_enough = |replies: &Replies<Option<Root>>| {
         let now = coordinator.env.clock.monotonic();
-        if comparison.judge(&roots(told), |_| true) == Roots::Differing {
+        if comparison.evaluate_roots(&roots(replies), |_| true) == Roots::Differing {
             quorum_since.get_or_insert(now);
         }
-        let is_over = quorum_since.is_some_and(|since| now.saturating_sub(since) >= patience);
-        is_over || judge(told) != Roots::Open
+        let has_timed_out = quorum_since.is_some_and(|since| now.saturating_sub(since) >= straggler_timeout);
+        has_timed_out || evaluate(replies) != Roots::Open
     };
-    let told = coordinator
+    let replies = coordinator
         .poll(
             place,
             Lane::Bulk,
-            ask,
-            ROOT_WITHIN,
-            |answer| Some(root(answer)),
+            requests,
+            ROOT_TIMEOUT,
+            |call_reply| Some(root(call_reply)),
             is_enough,
         )
         .await;
-    let others = match judge(&told) {
+    let others = match evaluate(&replies) {
         Roots::TooFew => return None,
-        Roots::Alike => Others::Alike,
-        Roots::Differing | Roots::Open => Others::All,
+        Roots::Alike => TreeSelection::Alike,
+        Roots::Differing | Roots::Open => TreeSelection::All,
     };
-    trees(coordinator, place, comparison.me, &told, others).await
+    trees(coordinator, place, comparison.me, &replies, others).await
 }
 
-/// The trees below these roots. Of those that are alike one is asked for.
+/// Fetches the trees for these roots. Nodes with the same root as this node are not queried, because they have its
+/// tree.
 async fn trees(
     coordinator: &Coordinator,
     place: &Place,
     me: NodeId,
-    told: &Told<Option<Root>>,
-    others: Others,
-) -> Option<Told<Summary>> {
-    let roots = roots(told);
+    replies: &Replies<Option<Root>>,
+    others: TreeSelection,
+) -> Option<Replies<Summary>> {
+    let roots = roots(replies);
     let own = *roots.get(&me)?;
-    let is_asked = |node: NodeId, root: Digest| node == me || others == Others::All && root != own;
-    let asked = roots.iter().filter(|(node, root)| is_asked(**node, **root));
-    let ask = asked.map(|(node, root)| (*node, Call::Leaves(*root)));
-    let everybody = |_: &Told<Tree>| false;
+    let is_queried = |node: NodeId, root: Digest| node == me || others == TreeSelection::All && root != own;
+    let queried = roots.iter().filter(|(node, root)| is_queried(**node, **root));
+    let requests = queried.map(|(node, root)| (*node, Call::Leaves(*root)));
+    let never_enough = |_: &Replies<Tree>| false;
     let trees = coordinator
-        .poll(place, Lane::Bulk, ask, LEAVES_WITHIN, leaves, everybody)
+        .poll(place, Lane::Bulk, requests, LEAVES_TIMEOUT, leaves, never_enough)
         .await;
     let known = |node: NodeId, root: Digest| {
         let from = if root == own { me } else { node };
         trees.get(&from).filter(|tree| tree.root() == root).cloned()
     };
-    let summaries = told.iter().filter_map(|(node, told)| {
-        let (root, floor) = (*told)?;
+    let summaries = replies.iter().filter_map(|(node, reply)| {
+        let (root, floor) = (*reply)?;
         let tree = known(*node, root)?;
         Some((*node, Summary { tree, floor }))
     });
     Some(summaries.collect())
 }
 
-/// Whose trees are wanted besides the own one.
+/// The trees that are needed in addition to this node's.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Others {
-    /// Those of everybody who told a root.
+enum TreeSelection {
+    /// The trees of all nodes that returned a root.
     All,
-    /// Those that are like the own one.
+    /// Only the trees that equal this node's.
     Alike,
 }
 
-fn roots(told: &Told<Option<Root>>) -> Told<Digest> {
-    let known = told.iter().filter_map(|(node, root)| Some((*node, (*root)?.0)));
+fn roots(replies: &Replies<Option<Root>>) -> Replies<Digest> {
+    let known = replies.iter().filter_map(|(node, root)| Some((*node, (*root)?.0)));
     known.collect()
 }
 
-fn root(answer: Answer) -> Option<Root> {
-    if let Answer::Digest { root, floor } = answer {
+fn root(call_reply: CallReply) -> Option<Root> {
+    if let CallReply::Digest { root, floor } = call_reply {
         Some((root, floor))
     } else {
         None
     }
 }
 
-fn leaves(answer: Answer) -> Option<Tree> {
-    if let Answer::Leaves(leaves) = answer {
+fn leaves(call_reply: CallReply) -> Option<Tree> {
+    if let CallReply::Leaves(leaves) = call_reply {
         leaves
     } else {
         None

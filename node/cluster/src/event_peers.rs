@@ -1,31 +1,31 @@
-//! Nodes ask each other whether older events of a key wait there ([`crate::events`]).
+//! Queries between nodes about whether older events for a key are still queued ([`crate::events`]).
 
 use bytes::Bytes;
 use trellis_env::Boxed;
 use trellis_env::tags::message::EVENTS;
 use trellis_link::{Message, SINCE_EVENTS};
-use trellis_spec::events::Answer;
+use trellis_spec::events::OrderReply;
 use trellis_spec::quorum::NodeId;
 
 use crate::coordinator::Coordinator;
 use crate::coordinator::quorum::calls::Calls;
-use crate::events::{Asked, Heard, Nodes};
+use crate::events::{EventQuery, Nodes, QueryOutcome};
 use crate::health::format::in_use;
 use crate::replica::Replica;
 use crate::wire::{decode, encode};
 
 impl Replica {
-    /// Answers a question of a peer; nothing if the message is none.
-    pub(crate) fn answer_events(&self, message: &Message) -> Option<Message> {
-        let asked = decode::<Vec<Asked>>(message.head.strip_prefix(&[EVENTS])?);
-        let answers = match (asked, &self.events) {
-            (Ok(asked), None) => vec![Answer::Clear; asked.len()],
-            // Where the row store has closed itself nothing is told any more, so nobody may wait for it.
-            (Ok(asked), Some(events)) if self.cells.check().is_ok() => events.answer_peer(&asked),
+    /// Serves a peer's query about events. Returns `None` for any other message.
+    pub(crate) fn serve_events(&self, message: &Message) -> Option<Message> {
+        let queries = decode::<Vec<EventQuery>>(message.head.strip_prefix(&[EVENTS])?);
+        let replies = match (queries, &self.events) {
+            (Ok(queries), None) => vec![OrderReply::Clear; queries.len()],
+            // A node whose row store has closed delivers no more events, so peers must not wait for it.
+            (Ok(queries), Some(events)) if self.cells.check().is_ok() => events.serve_peer(&queries),
             (Ok(_) | Err(_), _) => Vec::new(),
         };
         Some(Message {
-            head: encode(&answers),
+            head: encode(&replies),
             body: Bytes::new(),
         })
     }
@@ -58,18 +58,18 @@ impl Nodes for EventPeers {
         nodes
     }
 
-    fn ask<'a>(&'a self, node: NodeId, asked: &'a [Asked]) -> Boxed<'a, Heard> {
+    fn query<'a>(&'a self, node: NodeId, queries: &'a [EventQuery]) -> Boxed<'a, QueryOutcome> {
         Box::pin(async move {
-            if !self.calls.speaks(node, SINCE_EVENTS) {
-                return Heard::Unable;
+            if !self.calls.supports(node, SINCE_EVENTS) {
+                return QueryOutcome::Unsupported;
             }
             let message = Message {
-                head: [&[EVENTS], &encode(&asked)[..]].concat().into(),
+                head: [&[EVENTS], &encode(&queries)[..]].concat().into(),
                 body: Bytes::new(),
             };
-            let answer = self.calls.send_once(node, message).await;
-            let answers = answer.and_then(|answer| decode(&answer.head).ok());
-            answers.map_or(Heard::Nothing, Heard::Answers)
+            let reply = self.calls.send_once(node, message).await;
+            let replies = reply.and_then(|reply| decode(&reply.head).ok());
+            replies.map_or(QueryOutcome::NoReply, QueryOutcome::Replies)
         })
     }
 }

@@ -1,4 +1,4 @@
-//! The layout that a node began with. It says to which cluster the node belongs, and stays once anybody counts on it.
+//! A node's first layout, which identifies its cluster. It cannot change once data or other nodes depend on it.
 
 use std::path::Path;
 
@@ -13,24 +13,26 @@ use crate::{forget_first_layout, is_untouched};
 
 const LAYOUT_FILE: &str = "first-layout";
 
-/// How the first layout of a configuration goes together with the one that the node began with.
+/// How the configured first layout relates to the one that the node has recorded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Beginning {
-    /// The node has not begun.
+pub enum FirstLayoutState {
+    /// The node has not recorded a first layout yet.
     New,
-    /// It is the same.
+    /// The layouts are identical.
     Same,
-    /// It is another one; but nothing is stored, and no other node has joined, so that it may take the place of the first.
+    /// The layouts differ, but the node stores no data and no other node has joined, so the recorded one may be
+    /// replaced.
     Corrected,
 }
 
-/// Finds that out; refuses another layout than that which others count on. Changes nothing.
-pub fn beginning(folder: &Path, layout: &LayoutHash) -> Result<Beginning, FolderError> {
+/// Compares `layout` with the recorded first layout, without changing anything. Fails if it differs and the recorded
+/// one is in use.
+pub fn first_layout_state(folder: &Path, layout: &LayoutHash) -> Result<FirstLayoutState, FolderError> {
     match read_public(&folder.join(LAYOUT_FILE))? {
-        None => Ok(Beginning::New),
-        Some(text) if unhex(text.trim()) == Some(*layout) => Ok(Beginning::Same),
-        Some(_) if !has_company(folder)? && is_untouched(&folder.join(ROWS_FOLDER).join(LOG_FOLDER))? => {
-            Ok(Beginning::Corrected)
+        None => Ok(FirstLayoutState::New),
+        Some(text) if unhex(text.trim()) == Some(*layout) => Ok(FirstLayoutState::Same),
+        Some(_) if !has_known_peers(folder)? && is_untouched(&folder.join(ROWS_FOLDER).join(LOG_FOLDER))? => {
+            Ok(FirstLayoutState::Corrected)
         }
         Some(_) => Err(FolderError::OtherLayout {
             folder: folder.to_owned(),
@@ -39,9 +41,9 @@ pub fn beginning(folder: &Path, layout: &LayoutHash) -> Result<Beginning, Folder
     }
 }
 
-/// Whether the node ever heard of another one that shares its first layout: all others are refused before they can say
-/// anything.
-fn has_company(folder: &Path) -> Result<bool, FolderError> {
+/// Whether the node has ever been in contact with a peer that has the same first layout. Any other peer is rejected
+/// before it can be recorded.
+fn has_known_peers(folder: &Path) -> Result<bool, FolderError> {
     let peers = read_public(&folder.join(PEERS_FILE))?.unwrap_or_default();
     let contacts = read_public(&folder.join(CONTACTS_FILE))?.unwrap_or_default();
     let contacts: Value = serde_json::from_str(&contacts).unwrap_or_default();
@@ -50,8 +52,8 @@ fn has_company(folder: &Path) -> Result<bool, FolderError> {
 }
 
 impl NodeFolder {
-    /// Remembers the layout that the node begins with; refuses another one ever after.
-    pub fn begin_with(&self, layout: &LayoutHash) -> Result<(), FolderError> {
+    /// Records the node's first layout. Fails if a different one has been recorded.
+    pub fn record_first_layout(&self, layout: &LayoutHash) -> Result<(), FolderError> {
         let folder = self.folder.path();
         match read_public(&folder.join(LAYOUT_FILE))? {
             None => self.write_first_layout(layout),
@@ -63,11 +65,11 @@ impl NodeFolder {
         }
     }
 
-    /// Begins with another layout, where that is [`Beginning::Corrected`]. The log goes on where it was: others may remember
-    /// how far it is.
+    /// Replaces the first layout; valid only for [`FirstLayoutState::Corrected`]. The commit log keeps its position,
+    /// because peers may have recorded it.
     pub fn correct_first_layout(&self, layout: &LayoutHash, env: &Env, rows: RowsConfig) -> Result<(), FolderError> {
         let (rows, _) = DiskRows::open(&self.folder, rows, env.random.clone())?;
-        // Should the power go before the file is written, this is done once more.
+        // If the power fails before the file is written, the next start repeats this step.
         let forgotten = forget_first_layout(&rows).and_then(|()| rows.close());
         forgotten.map_err(|error| OpenError::Io {
             folder: self.rows(),

@@ -1,8 +1,8 @@
-//! What nodes tell each other of layouts: which there are, and who is synced for which.
+//! Gossip about layouts: which layouts exist, and which nodes are synced for each.
 //!
-//! Both are facts that stay true, so they may be told by anybody to anybody, late, twice, in any order. A node starts
-//! exchanges when it learns something, and periodically ([`rounds`]). It reports how much it knows, and receives what it is
-//! missing. Elections of the next layout travel the same way.
+//! Both kinds of fact stay true forever, so any node may relay them to any other, late, twice or out of order. A node
+//! starts exchanges when it learns something, and periodically. It sends a summary of its knowledge, and receives what
+//! it is missing. Elections of the next layout use the same messages.
 
 mod rounds;
 
@@ -16,79 +16,83 @@ use trellis_spec::quorum::NodeId;
 use trellis_spec::register::{Reply, Request};
 
 use crate::coordinator::quorum::calls::Calls;
-use crate::inventory::evidence::Evidence;
+use crate::inventory::evidence::ReplicaReport;
 use crate::layouts::epochs::Overruled;
-use crate::layouts::{Known, Layouts, LayoutsError};
-use crate::peers::standing::Standing;
+use crate::layouts::{LayoutSnapshot, Layouts, LayoutsError};
+use crate::peers::trust::PeerTrust;
 use crate::replica::Replica;
 use crate::wire::{decode, encode};
 pub use rounds::gossip_layouts;
 
-/// What a node asks another about layouts.
+/// A request between nodes about layouts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Question {
-    /// Here is what I know; what do I lack?
+pub enum LayoutRequest {
+    /// Reports the sender's knowledge, and requests what it is missing.
     Gossip(Gossip),
-    /// To an elector of this layout, which follows this one.
+    /// A request to an elector: the version being elected, the mark of the preceding layout, and the register request.
     Elect(LayoutVersion, LayoutMark, Request<Layout>),
-    /// How whole are your copies?
+    /// Requests the replication state of the receiver's partitions.
     Evidence,
-    /// Like `Gossip`, but announcements are sent only for ranges of partitions whose digests differ. The digests are omitted
-    /// until the totals are known to differ.
+    /// Like `Gossip`, but announcements are sent only for ranges of partitions whose digests differ. The digests are
+    /// omitted until the totals are known to differ.
     Ranges(Gossip, Vec<u64>),
 }
 
-/// What is answered.
+/// The reply to a [`LayoutRequest`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Response {
-    /// What the other lacks.
+pub enum LayoutResponse {
+    /// The knowledge that the requester is missing.
     Gossip(Gossip),
-    /// What the elector says.
+    /// An elector's reply.
     Elector(Reply<Layout>),
-    /// What is known of the own copies.
-    Evidence(Evidence),
-    /// Nothing can be said now.
+    /// The replication state of the sender's partitions.
+    Evidence(ReplicaReport),
+    /// The node cannot serve the request now.
     Nothing,
-    /// The reply to [`Question::Ranges`].
+    /// The reply to [`LayoutRequest::Ranges`].
     Ranges(Gossip, Vec<u64>),
 }
 
-/// What a message asks of an elector, if it does. Public for tools that watch traffic between nodes.
-pub fn asked_of_elector(message: &Message) -> Option<Request<Layout>> {
+/// Extracts the request to an elector from a message, if it has one. Public for tools that inspect traffic between
+/// nodes.
+pub fn elector_request(message: &Message) -> Option<Request<Layout>> {
     match decode(message.head.strip_prefix(&[GOSSIP])?).ok()? {
-        Question::Elect(_, _, request) => Some(request),
-        Question::Gossip(_) | Question::Evidence | Question::Ranges(..) => None,
+        LayoutRequest::Elect(_, _, request) => Some(request),
+        LayoutRequest::Gossip(_) | LayoutRequest::Evidence | LayoutRequest::Ranges(..) => None,
     }
 }
 
-/// What an elector answers, if this is such an answer. Public for the same tools.
-pub fn said_by_elector(answer: &Message) -> Option<Reply<Layout>> {
-    match decode(&answer.head).ok()? {
-        Response::Elector(reply) => Some(reply),
-        Response::Gossip(_) | Response::Evidence(_) | Response::Nothing | Response::Ranges(..) => None,
+/// Extracts an elector's reply from a message, if it has one. Public for tools that inspect traffic between nodes.
+pub fn elector_reply(call_reply: &Message) -> Option<Reply<Layout>> {
+    match decode(&call_reply.head).ok()? {
+        LayoutResponse::Elector(reply) => Some(reply),
+        LayoutResponse::Gossip(_)
+        | LayoutResponse::Evidence(_)
+        | LayoutResponse::Nothing
+        | LayoutResponse::Ranges(..) => None,
     }
 }
 
-/// How much a node knows, and what it thinks that the other lacks.
+/// A summary of a node's knowledge of layouts, and the parts that the receiver appears to be missing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gossip {
-    /// The newest layout that it knows.
+    /// The newest layout that the sender knows.
     newest: LayoutVersion,
-    /// Its hash: where layouts were forced, a number may be that of two.
+    /// The hash of that layout. After a forced layout, two different layouts can have the same version.
     hash: LayoutHash,
-    /// The newest forced layout that it knows.
+    /// The newest forced layout that the sender knows.
     decree: Decree,
-    /// Over all that it heard of syncs: the same for those who heard the same.
+    /// A digest of all sync announcements that the sender has received.
     heard: u64,
     layouts: Vec<Layout>,
-    /// When those were decided, where that is known.
+    /// The decision times of `layouts`, where known.
     decided_ms: Vec<(LayoutVersion, u64)>,
     announcements: Vec<Announcement>,
 }
 
 impl Gossip {
-    /// Only how much is known.
-    fn ask(known: &Known) -> Self {
+    /// A message with only the summary of this node's knowledge.
+    fn summary(known: &LayoutSnapshot) -> Self {
         Gossip {
             newest: known.newest(),
             hash: known.hash,
@@ -100,48 +104,56 @@ impl Gossip {
         }
     }
 
-    /// What somebody lacks who asked like this, as far as one message holds it. Each time is another `turn`.
-    fn lacked_by(&self, known: &Known, turn: usize) -> Self {
-        self.lacked_among(known, turn, |_| true)
+    /// The knowledge that the sender of `self` is missing, up to the size of one message. `rotation` must differ
+    /// between calls, so that successive messages carry different announcements.
+    fn delta_for_sender(&self, known: &LayoutSnapshot, rotation: usize) -> Self {
+        self.delta_among(known, rotation, |_| true)
     }
 
-    /// Like [`Gossip::lacked_by`], for a peer with these range digests. Also returns the range digests to send to it.
-    fn lacked_in_ranges(&self, theirs: &[u64], known: &Known, turn: usize) -> (Self, Vec<u64>) {
+    /// Like [`Gossip::delta_for_sender`], for a peer with these range digests. Also returns the range digests to send
+    /// to it.
+    fn delta_in_ranges(&self, theirs: &[u64], known: &LayoutSnapshot, rotation: usize) -> (Self, Vec<u64>) {
         let ours = known.digests();
-        let gossip = self.lacked_among(known, turn, |said| ours.differs(theirs, said));
+        let gossip = self.delta_among(known, rotation, |announcement| ours.differs(theirs, announcement));
         match ours.total == self.heard {
             true => (gossip, Vec::new()),
             false => (gossip, ours.ranges.clone()),
         }
     }
 
-    fn lacked_among(&self, known: &Known, turn: usize, may_lack: impl Fn(&Announcement) -> bool) -> Self {
-        let layouts = first(known.peer.knowledge.since(self.newest.next()));
+    fn delta_among(
+        &self,
+        known: &LayoutSnapshot,
+        rotation: usize,
+        may_be_missing: impl Fn(&Announcement) -> bool,
+    ) -> Self {
+        let layouts = layouts_for_message(known.peer.knowledge.since(self.newest.next()));
         let date = |layout: &Layout| Some((layout.version, known.dates(layout.version).decided_ms?));
         let mut gossip = Gossip {
             decided_ms: layouts.iter().filter_map(date).collect(),
             layouts,
-            ..Gossip::ask(known)
+            ..Gossip::summary(known)
         };
         if gossip.heard != self.heard {
-            gossip.announcements = some(known.heard().announcements().filter(may_lack).collect(), turn);
+            gossip.announcements =
+                announcements_for_message(known.heard().announcements().filter(may_be_missing).collect(), rotation);
         }
         gossip
     }
 
-    /// Does who says this not know the newest layout?
-    pub(crate) fn is_behind(&self, known: &Known) -> bool {
+    /// Whether the sender does not know this node's newest layout.
+    pub(crate) fn is_behind(&self, known: &LayoutSnapshot) -> bool {
         self.newest < known.newest()
     }
 
-    /// Does who says this lack something?
-    fn lacks(&self, known: &Known) -> bool {
+    /// Whether the sender may be missing a layout or an announcement.
+    fn is_missing_knowledge(&self, known: &LayoutSnapshot) -> bool {
         self.is_behind(known) || self.heard != known.digests().total
     }
 }
 
-/// The first layouts of all, as many as a message holds, one at least.
-fn first<'a>(all: impl Iterator<Item = &'a Layout>) -> Vec<Layout> {
+/// The leading layouts that fit into one message; at least one.
+fn layouts_for_message<'a>(all: impl Iterator<Item = &'a Layout>) -> Vec<Layout> {
     const LAYOUTS_MAX_BYTES: usize = 256 << 10;
     let mut bytes = 0;
     let fits = |layout: &&Layout| {
@@ -152,11 +164,11 @@ fn first<'a>(all: impl Iterator<Item = &'a Layout>) -> Vec<Layout> {
     all.take_while(fits).cloned().collect()
 }
 
-/// As many announcements as a message holds, from another place at every turn.
-fn some(all: Vec<Announcement>, turn: usize) -> Vec<Announcement> {
+/// The announcements that fit into one message, starting at an offset that rotates with `rotation`.
+fn announcements_for_message(all: Vec<Announcement>, rotation: usize) -> Vec<Announcement> {
     const ANNOUNCEMENTS_MAX: usize = 30_000;
     let count = all.len();
-    let start = turn.wrapping_mul(ANNOUNCEMENTS_MAX) % count.max(1);
+    let start = rotation.wrapping_mul(ANNOUNCEMENTS_MAX) % count.max(1);
     all.into_iter()
         .cycle()
         .skip(start)
@@ -164,131 +176,134 @@ fn some(all: Vec<Announcement>, turn: usize) -> Vec<Announcement> {
         .collect()
 }
 
-/// Are there layouts that only the other knows?
-fn known_lacks(known: &Known, told: &Gossip) -> bool {
-    known.newest() < told.newest
+/// Whether the peer knows a newer layout than this node.
+fn is_behind_peer(known: &LayoutSnapshot, remote: &Gossip) -> bool {
+    known.newest() < remote.newest
 }
 
 impl Layouts {
-    /// Layouts with one number and two contents mean that one was forced.
-    fn compare(&self, gossip: &Gossip) -> Result<(), LayoutsError> {
+    /// Fails if the peer has a different layout with the same version, which means that one of them was forced.
+    fn check_for_conflict(&self, gossip: &Gossip) -> Result<(), LayoutsError> {
         match self.now().differs(gossip.newest, &gossip.hash) {
             true => Err(LayoutsError::Conflict(gossip.newest)),
             false => Ok(()),
         }
     }
 
-    fn take_in(&self, gossip: &Gossip) -> Result<(), LayoutsError> {
-        let taken = self.take_in_all(gossip);
-        if let Err(LayoutsError::Conflict(version)) = &taken {
-            self.disagree(*version, gossip.decree);
+    fn apply_gossip(&self, gossip: &Gossip) -> Result<(), LayoutsError> {
+        let applied = self.learn_from(gossip);
+        if let Err(LayoutsError::Conflict(version)) = &applied {
+            self.resolve_conflict(*version, gossip.decree);
         }
-        taken
+        applied
     }
 
     /// A request with conflicting layouts still gets a reply, from which its sender detects the conflict.
-    fn take_in_request(&self, gossip: &Gossip) -> Result<(), LayoutsError> {
-        let taken = self.take_in(gossip);
-        if let Err(error @ LayoutsError::Conflict(_)) = &taken {
+    fn apply_gossip_request(&self, gossip: &Gossip) -> Result<(), LayoutsError> {
+        let applied = self.apply_gossip(gossip);
+        if let Err(error @ LayoutsError::Conflict(_)) = &applied {
             tracing::warn!(%error, "rejected a peer that follows conflicting layouts");
             return Ok(());
         }
-        taken
+        applied
     }
 
-    /// Who has followed the lower decree gives way; the other one takes nothing from it.
-    fn disagree(&self, version: LayoutVersion, theirs: Decree) {
+    /// Resolves a conflict: the node with the lower decree is fenced, and the other node ignores its layouts.
+    fn resolve_conflict(&self, version: LayoutVersion, theirs: Decree) {
         let known = self.now();
         if theirs <= known.decree || known.overruled.is_some_and(|overruled| theirs <= overruled.theirs) {
             return;
         }
         let ours = known.decree.epoch;
-        self.give_way(Overruled { version, ours, theirs });
+        self.overrule(Overruled { version, ours, theirs });
         if let Some(fenced) = self.now().fenced() {
             tracing::error!("{fenced}");
         }
     }
 
-    fn take_in_all(&self, gossip: &Gossip) -> Result<(), LayoutsError> {
+    fn learn_from(&self, gossip: &Gossip) -> Result<(), LayoutsError> {
         let decided_ms = |version| {
             let dated = gossip.decided_ms.iter().find(|(dated, _)| *dated == version);
             dated.map(|(_, decided_ms)| *decided_ms)
         };
         let learned = self.learn(&gossip.layouts, decided_ms);
-        learned.and_then(|()| self.compare(gossip))?;
-        // Those for layouts that are not known here yet will be told again.
+        learned.and_then(|()| self.check_for_conflict(gossip))?;
+        // Announcements for layouts that this node does not know yet will be sent again.
         self.hear_synced(&gossip.announcements)
     }
 }
 
 impl Replica {
-    /// Answers a message about layouts; nothing if it is not one.
-    pub(crate) async fn answer_gossip(&self, message: &Message) -> Option<Message> {
-        let question = message.head.strip_prefix(&[GOSSIP])?;
-        let told = match decode::<Question>(question) {
-            Ok(question) => self.tell(question).await.unwrap_or_else(|error| {
+    /// Serves a message about layouts. Returns `None` for any other message.
+    pub(crate) async fn serve_gossip(&self, message: &Message) -> Option<Message> {
+        let encoded = message.head.strip_prefix(&[GOSSIP])?;
+        let response = match decode::<LayoutRequest>(encoded) {
+            Ok(request) => self.serve_layout_request(request).await.unwrap_or_else(|error| {
                 tracing::error!(%error, "cannot apply a peer's layout message");
-                Response::Nothing
+                LayoutResponse::Nothing
             }),
             Err(error) => {
                 tracing::warn!(%error, "cannot decode a peer's layout request");
-                Response::Nothing
+                LayoutResponse::Nothing
             }
         };
         Some(Message {
-            head: encode(&told),
+            head: encode(&response),
             body: Bytes::new(),
         })
     }
 
-    pub async fn tell(&self, question: Question) -> Result<Response, LayoutsError> {
+    pub async fn serve_layout_request(&self, request: LayoutRequest) -> Result<LayoutResponse, LayoutsError> {
         let layouts = self.layouts();
-        let told = match question {
-            Question::Gossip(asked) => {
-                layouts.take_in_request(&asked)?;
-                Response::Gossip(asked.lacked_by(&layouts.now(), layouts.next_turn()))
+        let response = match request {
+            LayoutRequest::Gossip(remote) => {
+                layouts.apply_gossip_request(&remote)?;
+                LayoutResponse::Gossip(remote.delta_for_sender(&layouts.now(), layouts.next_turn()))
             }
-            Question::Ranges(asked, theirs) => {
-                layouts.take_in_request(&asked)?;
-                let (gossip, ours) = asked.lacked_in_ranges(&theirs, &layouts.now(), layouts.next_turn());
-                Response::Ranges(gossip, ours)
+            LayoutRequest::Ranges(remote, theirs) => {
+                layouts.apply_gossip_request(&remote)?;
+                let (gossip, ours) = remote.delta_in_ranges(&theirs, &layouts.now(), layouts.next_turn());
+                LayoutResponse::Ranges(gossip, ours)
             }
-            Question::Elect(version, after, request) => self.serve_election(version, after, &request).await?,
-            // Who has lost its rows has no copies to tell of.
-            Question::Evidence if self.cells().check().is_err() => Response::Nothing,
-            Question::Evidence => {
-                self.glance().await;
-                Response::Evidence(Evidence {
-                    is_old_copy: self.standing().is_some_and(Standing::is_stale),
-                    disk_away: self.keeper().is_disk_away(),
+            LayoutRequest::Elect(version, after, vote) => self.serve_election(version, after, &vote).await?,
+            // A node whose row store has failed has no replicas to report on.
+            LayoutRequest::Evidence if self.cells().check().is_err() => LayoutResponse::Nothing,
+            LayoutRequest::Evidence => {
+                self.spot_check_blocks().await;
+                LayoutResponse::Evidence(ReplicaReport {
+                    is_old_copy: self.standing().is_some_and(PeerTrust::is_stale),
+                    disk_away: self.block_store().has_unavailable_disk(),
                     ..self.repairs().evidence(&self.env, &layouts.now())
                 })
             }
         };
         layouts.durable().await?;
-        Ok(told)
+        Ok(response)
     }
 
-    /// Only a node that knows the layout before is an elector, and one that knows the layout itself tells it instead.
+    /// Serves an election request. A node votes only if it knows the preceding layout. If it already knows the layout
+    /// being elected, it returns that layout instead.
     async fn serve_election(
         &self,
         version: LayoutVersion,
         after: LayoutMark,
         request: &Request<Layout>,
-    ) -> Result<Response, LayoutsError> {
+    ) -> Result<LayoutResponse, LayoutsError> {
         let (layouts, known) = (self.layouts(), self.layouts().now());
         if version == known.newest().next() && after != known.mark() {
-            return Ok(Response::Gossip(Gossip::ask(&known)));
+            return Ok(LayoutResponse::Gossip(Gossip::summary(&known)));
         }
         if version != known.newest().next() {
-            let asked = Gossip {
+            let remote = Gossip {
                 newest: LayoutVersion(version.0.saturating_sub(1)),
-                ..Gossip::ask(&known)
+                ..Gossip::summary(&known)
             };
-            return Ok(Response::Gossip(asked.lacked_by(&known, layouts.next_turn())));
+            return Ok(LayoutResponse::Gossip(
+                remote.delta_for_sender(&known, layouts.next_turn()),
+            ));
         }
         let is_trusted = match self.standing() {
-            Some(standing) => standing.is_welcome().await && !standing.is_refused(),
+            Some(standing) => standing.is_accepted().await && !standing.is_refused(),
             None => true,
         };
         let is_elector = known
@@ -299,14 +314,14 @@ impl Replica {
         // The vote in a decided election can have been removed.
         let is_decided = version <= layouts.now().newest();
         if !is_trusted || !is_elector || is_decided || known.fenced().is_some() {
-            return Ok(Response::Nothing);
+            return Ok(LayoutResponse::Nothing);
         }
         let (reply, position) = layouts.serve_election(version, request)?;
         self.cells().durable(position).await.map_err(|_| closed())?;
         if let Some(recorder) = self.recorder() {
             recorder.durable(position);
         }
-        Ok(Response::Elector(reply))
+        Ok(LayoutResponse::Elector(reply))
     }
 }
 
@@ -315,44 +330,44 @@ fn closed() -> LayoutsError {
 }
 
 impl Calls {
-    /// Tells one node what it lacks, and learns what this one does: message after message, as long as one of the two
-    /// learns of newer layouts. Returns the newest that the other knows, if it answers.
+    /// Exchanges knowledge of layouts with one node, repeating while either side learns newer layouts. Returns the
+    /// peer's newest version, or `None` if it does not reply.
     pub async fn exchange(&self, node: NodeId) -> Option<LayoutVersion> {
-        let gossip = Gossip::ask(&self.layouts().now());
-        let mut question = match self.is_large_cluster() && self.speaks(node, SINCE_RANGE_DIGESTS) {
-            true => Question::Ranges(gossip, Vec::new()),
-            false => Question::Gossip(gossip),
+        let gossip = Gossip::summary(&self.layouts().now());
+        let mut request = match self.is_large_cluster() && self.supports(node, SINCE_RANGE_DIGESTS) {
+            true => LayoutRequest::Ranges(gossip, Vec::new()),
+            false => LayoutRequest::Gossip(gossip),
         };
         let mut before = None;
         loop {
-            let (told, ranges) = match self.ask_about_layouts(node, &question).await? {
-                Response::Gossip(told) => (told, None),
-                Response::Ranges(told, ranges) => (told, Some(ranges)),
-                Response::Elector(_) | Response::Evidence(_) | Response::Nothing => return None,
+            let (remote, ranges) = match self.send_layout_request(node, &request).await? {
+                LayoutResponse::Gossip(remote) => (remote, None),
+                LayoutResponse::Ranges(remote, ranges) => (remote, Some(ranges)),
+                LayoutResponse::Elector(_) | LayoutResponse::Evidence(_) | LayoutResponse::Nothing => return None,
             };
-            if !self.take_in(&told) {
+            if !self.apply_gossip(&remote) {
                 return None;
             }
             let known = self.layouts().now();
-            let now = Some((known.newest(), told.newest));
+            let now = Some((known.newest(), remote.newest));
             let is_first = before.is_none();
-            if !told.lacks(&known) && !known_lacks(&known, &told) || now == before && !is_first {
-                return Some(told.newest);
+            if !remote.is_missing_knowledge(&known) && !is_behind_peer(&known, &remote) || now == before && !is_first {
+                return Some(remote.newest);
             }
             before = now;
-            let turn = self.layouts().next_turn();
-            question = match ranges {
+            let rotation = self.layouts().next_turn();
+            request = match ranges {
                 Some(theirs) => {
-                    let (gossip, ours) = told.lacked_in_ranges(&theirs, &known, turn);
-                    Question::Ranges(gossip, ours)
+                    let (gossip, ours) = remote.delta_in_ranges(&theirs, &known, rotation);
+                    LayoutRequest::Ranges(gossip, ours)
                 }
-                None => Question::Gossip(told.lacked_by(&known, turn)),
+                None => LayoutRequest::Gossip(remote.delta_for_sender(&known, rotation)),
             };
         }
     }
 
-    pub(crate) fn take_in(&self, told: &Gossip) -> bool {
-        match self.layouts().take_in(told) {
+    pub(crate) fn apply_gossip(&self, remote: &Gossip) -> bool {
+        match self.layouts().apply_gossip(remote) {
             Ok(()) => true,
             Err(error) => {
                 tracing::error!(%error, "cannot apply a peer's layout message");
@@ -361,21 +376,21 @@ impl Calls {
         }
     }
 
-    /// Asks once; nothing if there is no answer in time.
+    /// Sends a request once. Returns `None` if there is no reply in time.
     #[boxed]
-    pub(crate) async fn ask_about_layouts(&self, node: NodeId, question: &Question) -> Option<Response> {
+    pub(crate) async fn send_layout_request(&self, node: NodeId, request: &LayoutRequest) -> Option<LayoutResponse> {
         if node == self.me {
-            return self.replica.tell(question.clone()).await.ok();
+            return self.replica.serve_layout_request(request.clone()).await.ok();
         }
-        // What is told must not be taken back by a crash.
+        // A crash must not undo knowledge that has been sent.
         self.layouts().durable().await.ok()?;
         let mut head = BytesMut::from(&[GOSSIP][..]);
-        head.put(encode(question));
+        head.put(encode(request));
         let message = Message {
             head: head.freeze(),
             body: Bytes::new(),
         };
-        let answer = self.send_once(node, message).await?;
-        decode(&answer.head).ok()
+        let call_reply = self.send_once(node, message).await?;
+        decode(&call_reply.head).ok()
     }
 }

@@ -1,11 +1,11 @@
 //! Decides what a salvage keeps of each row of a damaged store.
 //!
-//! An object whose body or metadata is lost stays a corrupt row, so that it fails rather than reverts, and can be overwritten or
-//! deleted. A bucket whose settings are lost keeps its objects and loses only the settings; its versioning state and Object
-//! Lock are inferred from its rows, and its content addressing from the head of its own row, because they must never be turned
-//! off. Derived rows are computed again, including the current row of a versioned key, attempt logs and bucket names.
-//! Gates, fences, block references and marks stay corrupt until the node restores them. Other lost rows are dropped, because no
-//! request can replace them.
+//! An object whose body or metadata is lost stays a corrupt row, so that it fails rather than reverts, and can be
+//! overwritten or deleted. A bucket whose settings are lost keeps its objects and loses only the settings; its
+//! versioning state and Object Lock are inferred from its rows, and its content addressing from the head of its own
+//! row, because they must never be turned off. Derived rows are computed again, including the current row of a
+//! versioned key, attempt logs and bucket names. Gates, fences, block references and marks stay corrupt until the node
+//! restores them. Other lost rows are dropped, because no request can replace them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ use trellis_env::tags::table::{
 };
 use trellis_s3api::settings::versioning::{ObjectLock, Versioning};
 use trellis_s3api::settings::{Setting, Settings, SettingsChange};
-use trellis_spec::block::Names;
+use trellis_spec::block::RefersToBlocks;
 use trellis_spec::gate::Gate;
 use trellis_spec::register::{Accepted, Cell, Content, OpId};
 use trellis_spec::row::{
@@ -35,12 +35,12 @@ use crate::common::row_names::{describe, describe_item};
 use crate::layouts::corrupt::is_knowledge;
 use crate::replica::cells::live_mut;
 use crate::replica::corrupt::register_of;
+use crate::replica::counters::COUNTED_AT;
 use crate::replica::items::tables::{ITEM_TABLES, item_of};
-use crate::replica::tallies::COUNTED_AT;
 use crate::replica::versions::loaded::mark_of;
 use crate::wire::{CONTENT_ADDRESSING_FIELD, decode, encode, encode_settings, shard_map_in};
 
-/// Keys that are read at a time.
+/// The number of keys that are read in one step.
 const PAGE_KEYS: usize = 4096;
 
 /// Why a salvage stopped. The damaged store is unchanged.
@@ -175,7 +175,8 @@ impl Salvage<'_> {
                 (self.put)(stored.clone(), Bytes::from_static(CORRUPT_VALUE))?;
                 (self.put)(corrupt_key(stored), Bytes::new())?;
             }
-            // Without its reference, a live block would be collected. The node replaces these rows after it has started.
+            // Without its reference, a live block would be collected. The node replaces these rows after it has
+            // started.
             (Some(Remnant::Lost), None) if matches!(stored.first(), Some(&(BLOCK_REFERENCES | BLOCK_MARKS))) => {
                 self.lost.push(None);
                 (self.put)(stored.clone(), Bytes::from_static(CORRUPT_VALUE))?;
@@ -241,8 +242,8 @@ impl Salvage<'_> {
         Ok((self.put)(physical(HEADS, epoch, key), head)?)
     }
 
-    /// If a lost row is the current row of a versioned key, marks the key instead, so that the next reader rebuilds the row from
-    /// the versions. Returns whether it is.
+    /// If a lost row is the current row of a versioned key, marks the key instead, so that the next reader rebuilds the
+    /// row from the versions. Returns whether it is.
     fn drop_if_current(&mut self, epoch: PartitionEpoch, row: &[u8]) -> Result<bool, SalvageError> {
         // The shard does not affect the keys of rows.
         let Some((key, RowId::Current)) = VersionedKey::of_row(row, 0) else {
@@ -280,8 +281,8 @@ impl Salvage<'_> {
         Ok((self.put)(physical(HEADS, epoch, log), rebuilt)?)
     }
 
-    /// Gives each lost name to the bucket that was created under it, unless that bucket has another name. An interrupted creation
-    /// can leave a second candidate, which is empty.
+    /// Gives each lost name to the bucket that was created under it, unless that bucket has another name. An
+    /// interrupted creation can leave a second candidate, which is empty.
     fn rebuild_names(&mut self) -> Result<(), SalvageError> {
         for stored in std::mem::take(&mut self.lost_names) {
             let is_candidate =
@@ -353,7 +354,8 @@ impl Salvage<'_> {
         self.shards.get(&shard).copied().unwrap_or(shard)
     }
 
-    /// Keeps the inline body with this digest. Returns false if it is lost: the body of an earlier version may have taken its place.
+    /// Keeps the inline body with this digest. Returns false if it is lost: the body of an earlier version may have
+    /// taken its place.
     fn body(&mut self, epoch: PartitionEpoch, key: &[u8], digest: Option<BlockName>) -> Result<bool, SalvageError> {
         let Some(digest) = digest else { return Ok(true) };
         let stored = physical(INLINE_BODIES, epoch, key);

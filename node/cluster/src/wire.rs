@@ -1,7 +1,6 @@
 //! Encoding of messages and rows: a version byte, then postcard.
 //!
-//! The same types that the model explores travel between nodes and lie on disk. A reader refuses versions that it does
-//! not know.
+//! Nodes send and store the same types that the model checker explores. Decoding rejects unknown versions.
 
 use std::collections::BTreeMap;
 
@@ -15,16 +14,16 @@ use trellis_spec::row::{Base, Extended, Object, Row};
 use trellis_spec::shard::ShardMap;
 use trellis_storage::{CORRUPT_VALUE, FOLDER_FORMAT};
 
-/// The version of everything that this program encodes.
+/// The encoding version of all messages and rows.
 const VERSION: u8 = 1;
 // Calls to replicas start with the version, so it must be reserved among the message tags.
 const _: () = assert!(VERSION == trellis_env::tags::message::ENVELOPE);
 
-/// The format of data folders in which [`trellis_spec::row::Extended`] rows may lie.
+/// The data format that introduced [`trellis_spec::row::Extended`] rows.
 pub const SINCE_EXTENDED_ROWS: u32 = 4;
-/// That in which [`trellis_spec::row::Entry`] rows may lie, and encrypted objects.
+/// The data format that introduced [`trellis_spec::row::Entry`] rows and encrypted objects.
 pub const SINCE_ENTRIES: u32 = 5;
-/// That in which [`trellis_spec::row::Annotation`] rows may lie.
+/// The data format that introduced [`trellis_spec::row::Annotation`] rows.
 pub const SINCE_ANNOTATIONS: u32 = 6;
 /// The format in which objects, uploads and annotations may be encrypted with AES-GCM.
 pub const SINCE_AUTHENTICATED_ENCRYPTION: u32 = 7;
@@ -56,16 +55,16 @@ const _: () = assert!(
     "a new format needs a new link version"
 );
 
-/// The extended field that marks a content-addressed bucket. It repeats the document of that setting, so that the head of the
-/// row determines the format, and so that a salvage can restore the setting.
+/// The extended field that marks a content-addressed bucket. It repeats the document of that setting, so that the head
+/// of the row determines the format, and so that a salvage can restore the setting.
 pub const CONTENT_ADDRESSING_FIELD: u16 = 7;
 
 /// The settings in the document of a bucket's row.
 #[derive(Serialize, Deserialize)]
 #[serde(untagged)]
 enum StoredSettings<S> {
-    /// Earlier versions preserve and ignore an unknown setting, but cannot parse this wrapper. A node that has no replica of the
-    /// row can be rolled back, and must then fail requests instead of accepting unverified objects.
+    /// Earlier versions preserve and ignore an unknown setting, but cannot parse this wrapper. A node that has no
+    /// replica of the row can be rolled back, and must then fail requests instead of accepting unverified objects.
     ContentAddressed {
         content_addressed: S,
     },
@@ -80,7 +79,7 @@ pub fn encode_settings(settings: &Settings) -> Vec<u8> {
         },
         None => StoredSettings::Ordinary(settings),
     };
-    serde_json::to_vec(&stored).expect("settings have only texts as keys")
+    serde_json::to_vec(&stored).expect("settings have only string keys")
 }
 
 /// The settings in the document of a bucket's row; `None` if it cannot be parsed.
@@ -104,10 +103,12 @@ pub fn shard_map_in(row: &Row) -> Option<ShardMap> {
 /// claimed the bucket, or is empty. Replicas of version 0.2.0 reject a claim with another ID.
 pub const ITEMS_FIELD: u16 = 5;
 
-/// The extended field that holds the [confirmation](trellis_spec::recovery::LifecycleConfirmation) of a bucket's lifecycle rules.
+/// The extended field that holds the [confirmation](trellis_spec::recovery::LifecycleConfirmation) of a bucket's
+/// lifecycle rules.
 pub const LIFECYCLE_FIELD: u16 = 8;
 
-/// The versioning state in the row of a bucket; `None` for other rows, and if the settings are missing or cannot be parsed.
+/// The versioning state in the row of a bucket; `None` for other rows, and if the settings are missing or cannot be
+/// parsed.
 pub(crate) fn versioning_in(row: &Row) -> Option<Versioning> {
     row.bucket()?;
     match row.extended().and_then(|extended| extended.document.as_ref()) {
@@ -124,8 +125,8 @@ pub fn has_items(row: &Row) -> bool {
             .is_some_and(|extended| extended.fields.contains_key(&ITEMS_FIELD))
 }
 
-/// The row of an object in a bucket without versioning. Versions that do not support encryption cannot read the row of an
-/// encrypted object, and so cannot serve its ciphertext.
+/// The row of an object in a bucket without versioning. Versions that do not support encryption cannot read the row of
+/// an encrypted object, and so cannot serve its ciphertext.
 pub fn object_row(object: Object) -> Row {
     match is_encrypted(&object.headers) {
         true => extended_row(Base::Object(object)),
@@ -171,29 +172,29 @@ pub(crate) fn format_for(row: &Row) -> Option<u32> {
     }
 }
 
-/// Bytes that are not what they should be.
+/// Why a message or a stored row cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// Nothing at all.
+    /// The input is empty.
     #[error("an empty record")]
     Empty,
-    /// Written by a newer program.
+    /// A newer release wrote the record.
     #[error("a record with unsupported encoding version {0}")]
     Version(u8),
-    /// Damaged.
+    /// The record is malformed.
     #[error("a corrupt record: {0}")]
     Damaged(postcard::Error),
     /// The row store has lost the value.
     #[error("a corrupt row")]
     Corrupt,
-    /// Of another kind than the rows around it.
+    /// A row in the key range of objects is not an object.
     #[error("a non-object row in the key range of objects")]
     NoObject,
 }
 
-/// The encoding of `value`. Public for those who watch what travels between nodes, and change it to see what comes of it.
+/// Encodes a message or a row. Public for tools that inspect or alter traffic between nodes.
 pub fn encode<T: Serialize>(value: &T) -> Bytes {
-    /// Most messages and rows fit into so much.
+    /// The initial capacity, which suffices for most messages and rows.
     const USUAL_BYTES: usize = 256;
     let mut encoded = Vec::with_capacity(USUAL_BYTES);
     encoded.push(VERSION);
@@ -201,12 +202,12 @@ pub fn encode<T: Serialize>(value: &T) -> Bytes {
     encoded.into()
 }
 
-/// The value that `bytes` encode. Public for those who watch what travels between nodes.
+/// Decodes a message or a row. Public for tools that inspect traffic between nodes.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     decode_in_place(bytes)
 }
 
-/// The same of a value that borrows from `bytes`.
+/// Like [`decode`], for a value that borrows from `bytes`.
 pub(crate) fn decode_in_place<'b, T: Deserialize<'b>>(bytes: &'b [u8]) -> Result<T, DecodeError> {
     match bytes.split_first() {
         None => Err(DecodeError::Empty),
@@ -216,13 +217,16 @@ pub(crate) fn decode_in_place<'b, T: Deserialize<'b>>(bytes: &'b [u8]) -> Result
     }
 }
 
-/// Written, it is read as the same value, which is written as the same bytes. What ends early is not taken for a whole;
-/// `cut` says where, whatever number it is.
-pub fn is_kept<T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug>(value: &T, cut: usize) {
+/// Asserts that `value` survives an encoding round trip, and that a truncated encoding is rejected. `cut` selects the
+/// truncation point, modulo the length.
+pub fn assert_encoding_round_trip<T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug>(
+    value: &T,
+    cut: usize,
+) {
     let bytes = encode(value);
-    let read = decode::<T>(&bytes).expect("what was just written is read");
+    let read = decode::<T>(&bytes).expect("a freshly encoded value can be decoded");
     assert_eq!(read, *value);
     assert_eq!(encode(&read), bytes);
-    let torn = decode::<T>(&bytes[..cut % bytes.len()]);
-    assert!(torn.is_err(), "read from the beginning alone: {torn:?}");
+    let truncated = decode::<T>(&bytes[..cut % bytes.len()]);
+    assert!(truncated.is_err(), "a truncated encoding was accepted: {truncated:?}");
 }

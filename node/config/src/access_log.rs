@@ -1,5 +1,5 @@
-//! The log of requests: a line for each on the standard output, where journald, a container or `>>` take it from. What the
-//! program has to say of itself goes to the standard error.
+//! The access log: one line per request on standard output, for journald, a container runtime or a redirect to collect.
+//! The node's own log goes to standard error.
 
 use std::fmt::Write as _;
 use std::io::{self, Write as _};
@@ -13,27 +13,27 @@ use time::macros::format_description;
 use tracing::warn;
 use trellis_s3api::front::RequestRecord;
 
-/// Lines that may wait until the output is taken. No client waits for that.
+/// The maximum number of buffered lines. Further lines are dropped, so that a slow reader never delays clients.
 const LINES_MAX: usize = 10_000;
 
-/// How the lines look.
+/// The format of the access log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum AccessLog {
-    /// There is no log of requests.
+    /// The access log is disabled.
     #[default]
     Off,
-    /// The combined format of web servers, and what S3 adds.
+    /// The combined log format of web servers, followed by S3 fields.
     Text,
-    /// One JSON object in each line.
+    /// One JSON object per line.
     Json,
 }
 
-/// What is told of every request.
+/// A callback that receives the record of every request.
 pub(crate) type RequestLog = Arc<dyn Fn(RequestRecord) + Send + Sync>;
 
 impl AccessLog {
-    /// Begins to write, if there is to be a log.
+    /// Starts the writer thread, unless the log is disabled.
     pub fn open(self) -> Option<RequestLog> {
         let line = match self {
             AccessLog::Off => return None,
@@ -51,7 +51,7 @@ impl AccessLog {
     }
 }
 
-/// Hands a line on. It is lost if the output is not taken; that is said once until it is taken again.
+/// Queues a line, or drops it if the queue is full. Warns only about the first of consecutive drops.
 fn send(sender: &SyncSender<String>, line: String, is_behind: &AtomicBool) {
     let lost = matches!(sender.try_send(line), Err(TrySendError::Full(_)));
     if lost != is_behind.swap(lost, Ordering::Relaxed) && lost {
@@ -73,10 +73,10 @@ fn write(lines: &Receiver<String>) {
     }
 }
 
-/// `ADDRESS - KEY [TIME] "METHOD PATH" STATUS BYTES "-" "PROGRAM"`, as programs know it that read logs of web servers, and
-/// what S3 adds as `name=value`.
+/// Formats `ADDRESS - KEY [TIME] "METHOD PATH" STATUS BYTES "-" "USER AGENT"`, which log analysers for web servers
+/// understand, followed by the S3 fields as `name=value`.
 fn text(record: &RequestRecord) -> String {
-    let or_none = |text: Option<&str>| text.filter(|text| !text.is_empty()).map_or("-".to_owned(), plain);
+    let or_none = |text: Option<&str>| text.filter(|text| !text.is_empty()).map_or("-".to_owned(), escape);
     let time = OffsetDateTime::from_unix_timestamp(record.began.seconds()).unwrap_or(OffsetDateTime::UNIX_EPOCH);
     let format = format_description!("[day]/[month repr:short]/[year]:[hour]:[minute]:[second] +0000");
     let address = record.address.map(|address| address.to_string());
@@ -85,8 +85,8 @@ fn text(record: &RequestRecord) -> String {
         or_none(address.as_deref()),
         or_none(record.access_key.as_deref()).replace(' ', "\\x20"),
         time.format(format).unwrap_or_default(),
-        plain(&record.method),
-        plain(&record.path),
+        escape(&record.method),
+        escape(&record.path),
         record.protocol,
         record.status,
         record.sent_bytes,
@@ -106,21 +106,22 @@ fn text(record: &RequestRecord) -> String {
     line
 }
 
-/// The text with all but plain characters as `\xHH`, like nginx writes it: none ends a line or a pair of quotes.
-fn plain(text: &str) -> String {
-    let mut plain = String::with_capacity(text.len());
+/// Escapes quotes, backslashes and all bytes other than printable ASCII as `\xHH`, like nginx, so that a client cannot
+/// end a line or a quoted field.
+fn escape(text: &str) -> String {
+    let mut escape = String::with_capacity(text.len());
     for byte in text.bytes() {
         if matches!(byte, b' '..=b'~') && !b"\"\\".contains(&byte) {
-            plain.push(char::from(byte));
+            escape.push(char::from(byte));
         } else {
             // Writing to a string cannot fail.
-            let _ = write!(plain, "\\x{byte:02X}");
+            let _ = write!(escape, "\\x{byte:02X}");
         }
     }
-    plain
+    escape
 }
 
-/// A line of JSON. What is not known is left out.
+/// One line of the JSON format. Unknown values are `null`.
 #[derive(Serialize)]
 struct Line<'r> {
     time: String,
@@ -196,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_is_what_programs_read_that_know_web_servers() {
+    fn text_line_uses_the_combined_log_format() {
         let expected = "192.0.2.1 - KEY [24/May/2013:00:00:00 +0000] \"GET /bucket/a%0Ab HTTP/1.1\" 404 300 \"-\" \
                         \"x\\x22 200\\x0D\\x0A\\x1B[2J\" operation=GetObject error=NoSuchKey received=0 seconds=0.012 id=00FF \
                         forwarded=\"-\"\n";
@@ -204,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_client_sends_stays_text_on_its_line() {
+    fn json_line_escapes_client_input() {
         let line = json(&record());
         assert_eq!(line.matches('\n').count(), 1);
         let read: serde_json::Value = serde_json::from_str(&line).unwrap();
@@ -216,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_waits_for_the_reader_of_the_log() {
+    fn full_queue_drops_lines_instead_of_blocking() {
         let (sender, lines) = sync_channel(1);
         let is_behind = AtomicBool::new(false);
         for line in ["a", "b", "c"] {

@@ -1,4 +1,4 @@
-//! Addresses at which nodes are dialed.
+//! The addresses at which nodes are dialed.
 
 use serde::{Deserialize, Serialize};
 use trellis_cluster::folder::NodeName;
@@ -6,16 +6,16 @@ use trellis_cluster::folder::NodeName;
 /// A host name of 253 bytes, a colon and a port.
 const ADDRESS_MAX_BYTES: usize = 260;
 
-/// Somebody who may be found at an address, for all that people say.
+/// A possible address of a node, from the configuration or from an operator. The node has not confirmed it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hint {
-    /// Who.
+    /// The node's ID.
     pub name: NodeName,
-    /// Where.
+    /// The address, as `host:port`.
     pub address: String,
 }
 
-/// Whether this is `host:port`.
+/// Whether `text` has the form `host:port`.
 pub fn is_address(text: &str) -> bool {
     let (host, port) = text.rsplit_once(':').unwrap_or_default();
     let is_plain = text.len() <= ADDRESS_MAX_BYTES && text.chars().all(|c| c.is_ascii_graphic());

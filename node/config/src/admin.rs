@@ -1,4 +1,4 @@
-//! The port of the console and the admin API.
+//! The listener of the console and the admin API.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -6,27 +6,27 @@ use serde::{Deserialize, Deserializer, de};
 
 use crate::{Config, InitialLayout, NotAnAddress, parse_listen};
 
-/// Where it is unless the configuration says otherwise.
+/// The default listen address.
 pub const ADMIN_PORT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 3904);
 
-/// The port of the console and the admin API.
+/// The `[admin]` section, for the console and the admin API.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct AdminConfig {
-    /// Where browsers and programs dial; without it at [`ADMIN_PORT`], if that is free.
+    /// The listen address. If unset, the node uses [`ADMIN_PORT`], provided that it is free.
     pub listen: Option<AdminListen>,
 }
 
-/// What people write for it.
+/// The value of `admin.listen`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AdminListen {
-    /// There is none.
+    /// The listener is disabled.
     Off,
-    /// At an address.
+    /// The node listens on this address.
     At(SocketAddr),
 }
 
-/// Reads `off` or an address.
+/// Parses `off` or a listen address.
 pub fn parse_admin_listen(text: &str) -> Result<AdminListen, NotAnAddress> {
     match text {
         "off" => Ok(AdminListen::Off),
@@ -35,15 +35,15 @@ pub fn parse_admin_listen(text: &str) -> Result<AdminListen, NotAnAddress> {
 }
 
 impl<'de> Deserialize<'de> for AdminListen {
-    fn deserialize<D: Deserializer<'de>>(written: D) -> Result<Self, D::Error> {
-        let text = String::deserialize(written)?;
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let text = String::deserialize(deserializer)?;
         parse_admin_listen(&text).map_err(|error| de::Error::custom(format!("{error}, or \"off\"")))
     }
 }
 
 impl Config {
-    /// Whether the admin port may be taken although nobody asked for it: where several nodes are on one machine, another may
-    /// need that port.
+    /// Whether the node may bind the default admin port. It may not if `admin.listen` is set, or if several nodes share
+    /// a machine, because another node may need that port.
     pub fn may_take_admin_port(&self) -> bool {
         self.admin.listen.is_none() && !shares_a_machine(&self.initial_layout)
     }
@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_off_or_at_an_address_or_not_spoken_of() {
+    fn admin_listen_is_off_an_address_or_unset() {
         let read = |text: &str| toml::from_str::<AdminConfig>(text).map(|config| config.listen);
         assert_eq!(read("").unwrap(), None);
         assert_eq!(read("listen = \"off\"").unwrap(), Some(AdminListen::Off));

@@ -1,4 +1,4 @@
-//! `credentials.env`: an access key as clients of S3 take it from the environment.
+//! `credentials.env`: an access key in the environment variables that S3 clients read.
 
 use std::path::Path;
 
@@ -6,12 +6,13 @@ use trellis_env::secret_file::{self, SecretFileError};
 use trellis_s3api::bucket::{AccessKey, Secret};
 use trellis_store::NewKey;
 
-/// Writes what a client needs, for `set -a; . FILE`; only its owner can read the file.
+/// Writes a client's variables, to be loaded with `set -a; . FILE`. Only the owner can read the file.
 pub fn write(path: &Path, key: &NewKey, endpoint: &str, region: &str) -> Result<(), SecretFileError> {
     write_trusting(path, key, endpoint, region, None)
 }
 
-/// The same for an endpoint that shows a certificate which clients do not know: the file of its `authority`.
+/// Like [`write()`], but can also set `AWS_CA_BUNDLE`, for an endpoint whose certificate authority clients do not trust
+/// by default.
 pub fn write_trusting(
     path: &Path,
     key: &NewKey,
@@ -29,7 +30,7 @@ pub fn write_trusting(
     secret_file::write(path, text.as_bytes())
 }
 
-/// The access key in a file of credentials, if there is the file.
+/// Reads the access key from a credentials file. Returns `None` if the file does not exist.
 pub fn read(path: &Path) -> Result<Option<NewKey>, SecretFileError> {
     let Some(text) = secret_file::read_text(path)? else {
         return Ok(None);
@@ -48,7 +49,7 @@ pub fn read(path: &Path) -> Result<Option<NewKey>, SecretFileError> {
     }
 }
 
-/// One variable of an environment file, with or without `export` and quotes.
+/// The last value of a variable in an environment file, with or without `export` and quotes.
 fn variable(text: &str, name: &str) -> Option<String> {
     let lines = text.lines().map(|line| line.trim().trim_start_matches("export "));
     let mut values = lines.filter_map(|line| line.strip_prefix(name)?.strip_prefix('='));
@@ -62,9 +63,9 @@ mod tests {
     use proptest::prelude::{prop_assert_eq, proptest};
 
     proptest! {
-        /// Of the characters that keys are made of, and those of base64, in which people bring secrets along.
+        /// Covers the characters of generated keys, and base64, which imported secrets often use.
         #[test]
-        fn any_key_is_read_as_written(id in "[A-Za-z0-9]{1,128}", secret in "[A-Za-z0-9+/=]{1,128}") {
+        fn any_access_key_round_trips(id in "[A-Za-z0-9]{1,128}", secret in "[A-Za-z0-9+/=]{1,128}") {
             let home = tempfile::tempdir().unwrap();
             let path = home.path().join("credentials.env");
             let key = NewKey { id: AccessKey(id), secret: Secret(secret) };
@@ -75,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn credentials_are_read_as_written_or_as_people_write_them() {
+    fn generated_and_handwritten_credentials_are_parsed() {
         let home = tempfile::tempdir().unwrap();
         let path = home.path().join("credentials.env");
         assert!(read(&path).unwrap().is_none());

@@ -1,4 +1,4 @@
-//! How objects are encrypted.
+//! Settings for server-side encryption.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,13 +6,13 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use trellis_s3api::settings::encryption::{Defaults, InvalidDefaults};
 
-/// How objects are encrypted.
+/// The `[encryption]` section.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct EncryptionConfig {
-    /// For objects of which neither their writers nor their buckets say it.
+    /// The encryption of objects for which neither the request nor the bucket specifies one.
     pub default: DefaultEncryption,
-    /// Whether clients may send keys of their own without TLS, from other machines.
+    /// Whether clients on other machines may send SSE-C keys without TLS.
     pub customer_keys_over_http: bool,
 }
 

@@ -7,8 +7,8 @@ use trellis_env::secret_file::SecretFileError;
 
 use crate::SECRET_VARIABLE;
 
-/// Where a file comes from that the configuration names.
-fn of_missing(key: &str) -> &'static str {
+/// Advice for a missing file that the configuration refers to under `key`.
+fn missing_file_advice(key: &str) -> &'static str {
     match key {
         "cluster_secret_file" => {
             "copy it from another node or a backup. Only for a new cluster, create it with `trellis config secret FILE`"
@@ -25,53 +25,53 @@ pub enum ConfigError {
     Io {
         /// The file.
         path: PathBuf,
-        /// What the operating system said.
+        /// The operating system's error.
         source: std::io::Error,
     },
-    /// The file is no TOML, or has a key that is not known or a value of the wrong kind.
+    /// The file is not valid TOML, or has an unknown key or a value of the wrong type.
     #[error("{path}: {problem}")]
     Toml {
         /// The file.
         path: PathBuf,
-        /// What is wrong, with its line.
+        /// The problem, with its line number.
         problem: String,
     },
-    /// A value makes no sense.
+    /// A value is invalid.
     #[error("{path}: {key}: {problem}")]
     Value {
         /// The file.
         path: PathBuf,
         /// The key.
         key: String,
-        /// What is wrong.
+        /// The problem.
         problem: String,
     },
-    /// A secret cannot be used.
+    /// A file that holds a secret cannot be used.
     #[error(transparent)]
     Secret(#[from] SecretFileError),
-    /// There is no cluster secret, or there are two.
+    /// The cluster secret is not specified, or is specified twice.
     #[error(
         "{path}: the cluster secret must come from exactly one of cluster_secret_file and the environment variable \
          {SECRET_VARIABLE}, but {}; `trellis config secret FILE` creates the secret of a new cluster",
         match found { 0 => "neither is set", _ => "both are set" }
     )]
     Secrets {
-        /// The configuration.
+        /// The configuration file.
         path: PathBuf,
-        /// How many there are.
+        /// The number of sources that specify the secret.
         found: u8,
     },
-    /// A file that the configuration names is not there.
-    #[error("{path}: {key} refers to {file}, which does not exist; {}", of_missing(key))]
+    /// A file that the configuration refers to does not exist.
+    #[error("{path}: {key} refers to {file}, which does not exist; {}", missing_file_advice(key))]
     NoFile {
-        /// The configuration.
+        /// The configuration file.
         path: PathBuf,
         /// The key.
         key: &'static str,
         /// The missing file.
         file: PathBuf,
     },
-    /// The environment variable does not hold a secret.
+    /// The cluster secret's environment variable is malformed.
     #[error("{SECRET_VARIABLE} must contain 64 hexadecimal digits")]
     BadVariable,
     /// An environment variable is invalid or missing.
@@ -79,19 +79,19 @@ pub enum ConfigError {
     Variable {
         /// The variable.
         name: String,
-        /// What is wrong.
+        /// The problem.
         problem: String,
     },
 }
 
-/// A value that makes no sense.
+/// An invalid value, and its key.
 pub struct BadValue {
     pub key: String,
     pub problem: String,
 }
 
 impl BadValue {
-    /// The error, once it is known where the value stands.
+    /// Converts this into an error about the configuration file at `path`.
     pub fn into_error(self, path: &Path) -> ConfigError {
         ConfigError::Value {
             path: path.to_owned(),

@@ -1,4 +1,4 @@
-//! Writes the files of a cluster whose nodes run in processes of their own on one machine, or on machines of their own.
+//! Generates the files of a multi-process cluster, on one machine or on separate machines.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -7,7 +7,7 @@ use serde::Serialize;
 use trellis_cluster::folder::{FolderError, NodeFolder, NodeName, check_may_generate_secret, check_no_node};
 use trellis_env::Env;
 use trellis_env::advice::advice;
-use trellis_env::ownership::create_folders;
+use trellis_env::ownership::create_dirs;
 use trellis_env::secret_file::{self, SecretFileError};
 use trellis_s3api::bucket::{AccessKey, Secret};
 use trellis_s3api::object::hex;
@@ -24,118 +24,122 @@ pub const K2V_ENDPOINTS_FILE: &str = "k2v-endpoints.txt";
 const REPLICATION_FACTOR: u16 = 3;
 const REGION: &str = "us-east-1";
 
-/// A cluster to be.
+/// The parameters of a cluster whose nodes run on one machine.
 #[derive(Debug, Clone)]
 pub struct Generation {
-    /// How many nodes.
+    /// The number of nodes.
     pub nodes: u16,
-    /// Where their files go.
+    /// The output directory.
     pub folder: PathBuf,
-    /// Where the first node serves S3; the others on the ports above.
+    /// The first node's S3 address. The other nodes use the following ports.
     pub s3: SocketAddr,
-    /// Where the first node listens for the others, which listen on the ports above; nothing means above those for S3.
+    /// The first node's address for peer connections. The other nodes use the following ports. If `None`, the ports
+    /// follow those for S3.
     pub links: Option<SocketAddr>,
-    /// Where the first node has its console, the others on the ports above; nothing means nowhere.
+    /// The first node's admin address. The other nodes use the following ports. If `None`, no admin address is
+    /// configured.
     pub admin: Option<SocketAddr>,
 }
 
-/// A cluster to be whose nodes have machines, or containers, of their own. All listen on the same ports.
+/// The parameters of a cluster whose nodes run on separate machines or containers. All nodes listen on the same ports.
 #[derive(Debug, Clone)]
 pub struct HostsGeneration {
-    /// Under which name or address the others and clients find each machine.
+    /// The host name or IP address at which peers and clients reach each machine.
     pub hosts: Vec<String>,
-    /// Where the files go: those of all.
+    /// The output directory for the files of all nodes.
     pub folder: PathBuf,
-    /// Where each serves S3.
+    /// Each node's S3 listen address.
     pub s3: SocketAddr,
-    /// Where each listens for the others.
+    /// Each node's listen address for peer connections.
     pub links: SocketAddr,
 }
 
-/// What was written.
+/// The generated files and endpoints.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Generated {
     /// One configuration for each node.
     pub configs: Vec<PathBuf>,
     /// One S3 URL for each node.
     pub endpoints: Vec<String>,
-    /// An access key that the cluster creates at its first start.
+    /// The file with the access key that the cluster creates at its first start.
     pub credentials: PathBuf,
 }
 
-/// Why not everything was written.
+/// The reason why generation failed.
 #[derive(Debug, thiserror::Error)]
 pub enum GenerateError {
-    /// Something lies where a file should go; nothing was changed.
+    /// A file already exists. Nothing was changed.
     #[error("{0} already exists and will not be overwritten; choose another file or directory")]
     Exists(PathBuf),
-    /// The ports would be too high; nothing was changed.
+    /// The range of ports is invalid. Nothing was changed.
     #[error("cannot use {count} consecutive ports starting at {first}; choose another first port")]
     Ports {
-        /// How many are needed.
+        /// The number of ports that are needed.
         count: u16,
         /// The first port.
         first: u16,
     },
-    /// The folder cannot be made; nothing was changed.
+    /// The output directory cannot be created. Nothing was changed.
     #[error("cannot create {folder}: {source}{}", advice(source))]
     Folder {
-        /// The folder.
+        /// The directory.
         folder: PathBuf,
-        /// What the operating system said.
+        /// The operating system's error.
         source: std::io::Error,
     },
-    /// A data folder cannot be made; other files may have been.
+    /// A data directory cannot be created. Other files may have been written.
     #[error(transparent)]
     Node(#[from] FolderError),
-    /// A file cannot be written; others may have been.
+    /// A file cannot be written. Other files may have been written.
     #[error(transparent)]
     File(#[from] SecretFileError),
 }
 
-/// One node to be.
-#[derive(Debug)]
-struct Planned {
-    name: String,
-    id: NodeName,
-    place: PlannedNode,
-}
-
-/// Where it will be.
+/// A node whose configuration is being generated.
 #[derive(Debug)]
 struct PlannedNode {
+    name: String,
+    id: NodeName,
+    placement: Placement,
+}
+
+/// The addresses and the zone of a node.
+#[derive(Debug)]
+struct Placement {
     s3: SocketAddr,
     links: SocketAddr,
     admin: Option<SocketAddr>,
     k2v: Option<SocketAddr>,
     zone: String,
-    /// Where the others dial it.
+    /// The address at which peers dial the node.
     address: String,
 }
 
-/// Writes everything that the nodes need, and makes their data folders.
-pub fn generate(env: &Env, wanted: &Generation) -> Result<Generated, GenerateError> {
-    generate_with(env, wanted, None, None)
+/// Writes the configurations, the cluster secret and the first access key, and creates the data directories.
+pub fn generate(env: &Env, parameters: &Generation) -> Result<Generated, GenerateError> {
+    generate_with(env, parameters, None, None)
 }
 
 /// Like [`generate`], with the K2V address of the first node. The other nodes use the following ports. The number of
 /// partitions defaults to the recommended one.
 pub fn generate_with(
     env: &Env,
-    wanted: &Generation,
+    parameters: &Generation,
     k2v: Option<SocketAddr>,
     partitions: Option<u32>,
 ) -> Result<Generated, GenerateError> {
-    let s3 = neighbours(wanted.s3, wanted.nodes)?;
-    let links = match wanted.links {
-        Some(first) => neighbours(first, wanted.nodes)?,
-        None => neighbours(wanted.s3, wanted.nodes.saturating_mul(2))?.split_off(s3.len()),
+    let s3 = consecutive_addresses(parameters.s3, parameters.nodes)?;
+    let links = match parameters.links {
+        Some(first) => consecutive_addresses(first, parameters.nodes)?,
+        None => consecutive_addresses(parameters.s3, parameters.nodes.saturating_mul(2))?.split_off(s3.len()),
     };
     let endpoints = s3.iter().map(|address| format!("http://{address}")).collect();
-    let optional = |first: Option<SocketAddr>| first.map_or(Ok(Vec::new()), |first| neighbours(first, wanted.nodes));
-    let (mut admin, mut k2v) = (optional(wanted.admin)?.into_iter(), optional(k2v)?.into_iter());
-    let places = (1..).zip(s3.into_iter().zip(links));
-    let places = places.map(|(number, (s3, links))| PlannedNode {
+    let optional = |first: Option<SocketAddr>| {
+        first.map_or(Ok(Vec::new()), |first| consecutive_addresses(first, parameters.nodes))
+    };
+    let (mut admin, mut k2v) = (optional(parameters.admin)?.into_iter(), optional(k2v)?.into_iter());
+    let placements = (1..).zip(s3.into_iter().zip(links));
+    let placements = placements.map(|(number, (s3, links))| Placement {
         s3,
         links,
         admin: admin.next(),
@@ -143,18 +147,18 @@ pub fn generate_with(
         zone: format!("zone-{number}"),
         address: links.to_string(),
     });
-    write(env, &wanted.folder, endpoints, places.collect(), partitions)
+    write(env, &parameters.folder, endpoints, placements.collect(), partitions)
 }
 
-/// The same for nodes on machines of their own, each in a zone of its name.
-pub fn generate_for_hosts(env: &Env, wanted: &HostsGeneration) -> Result<Generated, GenerateError> {
-    generate_for_hosts_with(env, wanted, None)
+/// Like [`generate`], for nodes on separate machines. Each node's zone is named after its host.
+pub fn generate_for_hosts(env: &Env, parameters: &HostsGeneration) -> Result<Generated, GenerateError> {
+    generate_for_hosts_with(env, parameters, None)
 }
 
 /// Like [`generate_for_hosts`], with a number of partitions instead of the recommended one.
 pub fn generate_for_hosts_with(
     env: &Env,
-    wanted: &HostsGeneration,
+    parameters: &HostsGeneration,
     partitions: Option<u32>,
 ) -> Result<Generated, GenerateError> {
     let HostsGeneration {
@@ -162,13 +166,13 @@ pub fn generate_for_hosts_with(
         folder,
         s3,
         links,
-    } = wanted;
+    } = parameters;
     let at = |host: &String, port: u16| match host.parse::<IpAddr>() {
         Ok(ip) => SocketAddr::new(ip, port).to_string(),
         Err(_) => format!("{host}:{port}"),
     };
     let endpoints = hosts.iter().map(|host| format!("http://{}", at(host, s3.port())));
-    let places = hosts.iter().map(|host| PlannedNode {
+    let placements = hosts.iter().map(|host| Placement {
         s3: *s3,
         links: *links,
         admin: None,
@@ -176,40 +180,41 @@ pub fn generate_for_hosts_with(
         zone: host.clone(),
         address: at(host, links.port()),
     });
-    write(env, folder, endpoints.collect(), places.collect(), partitions)
+    write(env, folder, endpoints.collect(), placements.collect(), partitions)
 }
 
 fn write(
     env: &Env,
     folder: &Path,
     endpoints: Vec<String>,
-    places: Vec<PlannedNode>,
+    placements: Vec<Placement>,
     partitions: Option<u32>,
 ) -> Result<Generated, GenerateError> {
     check_no_node(folder)?;
-    create_folders(folder).map_err(|source| GenerateError::Folder {
+    create_dirs(folder).map_err(|source| GenerateError::Folder {
         folder: folder.to_owned(),
         source,
     })?;
     let secret = folder.join(SECRET_FILE);
     if !secret.exists() {
-        (1..=places.len()).try_for_each(|number| check_may_generate_secret(&folder.join(format!("node-{number}"))))?;
+        (1..=placements.len())
+            .try_for_each(|number| check_may_generate_secret(&folder.join(format!("node-{number}"))))?;
     }
     write_cluster_secret(env, &secret)?;
     let credentials = folder.join(CREDENTIALS_FILE);
     let first = endpoints.first().map_or("", String::as_str);
     credentials::write(&credentials, &random_key(env), first, REGION)?;
     secret_file::write_public(&folder.join(ENDPOINTS_FILE), &format!("{}\n", endpoints.join("\n")))?;
-    let k2v = places.iter().filter_map(|place| place.k2v);
+    let k2v = placements.iter().filter_map(|placement| placement.k2v);
     let k2v: Vec<String> = k2v.map(|address| format!("http://{address}\n")).collect();
     if !k2v.is_empty() {
         secret_file::write_public(&folder.join(K2V_ENDPOINTS_FILE), &k2v.concat())?;
     }
     let mut nodes = Vec::new();
-    for (number, place) in (1..).zip(places) {
+    for (number, placement) in (1..).zip(placements) {
         let name = format!("node-{number}");
         let id = NodeFolder::open_or_create(&folder.join(&name), env)?.name();
-        nodes.push(Planned { name, id, place });
+        nodes.push(PlannedNode { name, id, placement });
     }
     let partitions = partitions.unwrap_or_else(|| partitions::recommended(nodes.len()));
     let mut configs = Vec::new();
@@ -225,7 +230,7 @@ fn write(
     })
 }
 
-/// Writes a new cluster secret; never over an old one.
+/// Writes a new cluster secret. Fails if the file exists.
 pub fn write_cluster_secret(env: &Env, path: &Path) -> Result<(), GenerateError> {
     if path.exists() {
         return Err(GenerateError::Exists(path.to_owned()));
@@ -245,8 +250,8 @@ pub(crate) fn random_key(env: &Env) -> NewKey {
     }
 }
 
-/// So many addresses with neighbouring ports.
-fn neighbours(first: SocketAddr, count: u16) -> Result<Vec<SocketAddr>, GenerateError> {
+/// Returns `count` addresses with consecutive ports, starting at `first`.
+fn consecutive_addresses(first: SocketAddr, count: u16) -> Result<Vec<SocketAddr>, GenerateError> {
     let port = |above| first.port().checked_add(above).filter(|_| first.port() > 0);
     let ports: Option<Vec<u16>> = (0..count).map(port).collect();
     let ports = ports.ok_or(GenerateError::Ports {
@@ -257,16 +262,16 @@ fn neighbours(first: SocketAddr, count: u16) -> Result<Vec<SocketAddr>, Generate
     Ok(ports.into_iter().map(address).collect())
 }
 
-/// Only what differs from the defaults.
-fn config_text(node: &Planned, all: &[Planned], partitions: u32) -> String {
+/// The configuration file of `node`, without the keys that keep their defaults.
+fn config_text(node: &PlannedNode, all: &[PlannedNode], partitions: u32) -> String {
     let count = u16::try_from(all.len()).unwrap_or(u16::MAX);
     let replication_factor = count.min(REPLICATION_FACTOR);
-    let entry = |node: &Planned| {
+    let entry = |node: &PlannedNode| {
         format!(
             "\n[[initial_layout.nodes]]\nid = \"{}\"\nzone = {}\ncapacity_bytes = 1_000_000_000_000\naddress = {}\n",
             node.id,
-            quoted(&node.place.zone),
-            quoted(&node.place.address)
+            quoted(&node.placement.zone),
+            quoted(&node.placement.address)
         )
     };
     let partitions = match partitions {
@@ -296,10 +301,10 @@ listen = \"{links}\"
 replication_factor = {replication_factor}
 {partitions}{entries}",
         name = node.name,
-        s3 = node.place.s3,
-        links = node.place.links,
-        admin = section("admin", node.place.admin),
-        k2v = section("k2v", node.place.k2v),
+        s3 = node.placement.s3,
+        links = node.placement.links,
+        admin = section("admin", node.placement.admin),
+        k2v = section("k2v", node.placement.k2v),
     )
 }
 
@@ -312,13 +317,13 @@ mod tests {
     use super::*;
     use crate::{AdminListen, Config, ConfigFile};
 
-    fn planned() -> impl Strategy<Value = Planned> {
+    fn planned() -> impl Strategy<Value = PlannedNode> {
         let ports = [1..=u16::MAX, 1..=u16::MAX, 1..=u16::MAX];
         let any = (any::<([u8; 32], [u8; 16], IpAddr)>(), ports);
-        any.prop_map(|((key, disk, ip), [s3, links, admin])| Planned {
+        any.prop_map(|((key, disk, ip), [s3, links, admin])| PlannedNode {
             name: format!("node-{links}"),
             id: NodeName { key: PeerId(key), disk },
-            place: PlannedNode {
+            placement: Placement {
                 s3: SocketAddr::new(ip, s3),
                 links: SocketAddr::new(ip, links),
                 admin: (admin % 2 == 0).then(|| SocketAddr::new(ip, admin)),
@@ -331,51 +336,54 @@ mod tests {
 
     proptest! {
         #[test]
-        fn whatever_nodes_there_are_their_configurations_say_so(all in vec(planned(), 1..12), power in 7..11_u32) {
+        fn generated_configurations_match_their_nodes(all in vec(planned(), 1..12), power in 7..11_u32) {
             for node in &all {
                 let file = ConfigFile::parse(&config_text(node, &all, 1 << power), Path::new("/cluster/node.toml")).unwrap();
-                prop_assert_eq!(file.k2v.listen, node.place.k2v);
+                prop_assert_eq!(file.k2v.listen, node.placement.k2v);
                 let config = file.node;
                 prop_assert_eq!(config.initial_layout.partitions, 1 << power);
                 prop_assert_eq!(&config.data_folder, Path::new(&node.name));
-                prop_assert_eq!((config.s3.listen, config.links.listen), (node.place.s3, node.place.links));
-                prop_assert_eq!(config.admin.listen, node.place.admin.map(AdminListen::At));
+                prop_assert_eq!((config.s3.listen, config.links.listen), (node.placement.s3, node.placement.links));
+                prop_assert_eq!(config.admin.listen, node.placement.admin.map(AdminListen::At));
                 let named = config.initial_layout.nodes.iter().map(|node| (node.id, node.address.clone()));
-                let planned = all.iter().map(|node| (node.id, node.place.address.clone()));
+                let planned = all.iter().map(|node| (node.id, node.placement.address.clone()));
                 prop_assert_eq!(named.collect::<Vec<_>>(), planned.collect::<Vec<_>>());
             }
         }
     }
 
     #[tokio::test]
-    async fn nodes_on_machines_of_their_own_dial_each_other_by_name() {
+    async fn nodes_on_separate_machines_dial_each_other_by_host_name() {
         let (home, env) = (tempfile::tempdir().unwrap(), Env::real());
-        let wanted = HostsGeneration {
+        let parameters = HostsGeneration {
             hosts: ["garden", "192.0.2.7", "2001:db8::1"].map(str::to_owned).into(),
             folder: home.path().join("cluster"),
             s3: "0.0.0.0:3900".parse().unwrap(),
             links: "0.0.0.0:3901".parse().unwrap(),
         };
-        let generated = generate_for_hosts(&env, &wanted).unwrap();
+        let generated = generate_for_hosts(&env, &parameters).unwrap();
         assert_eq!(generated.endpoints[2], "http://[2001:db8::1]:3900");
         let config = Config::load(&generated.configs[1]).unwrap();
         let nodes = config.initial_layout.nodes.iter();
         let addresses: Vec<&str> = nodes.map(|node| node.address.as_str()).collect();
         assert_eq!(addresses, ["garden:3901", "192.0.2.7:3901", "[2001:db8::1]:3901"]);
-        assert_eq!((config.s3.listen, config.links.listen), (wanted.s3, wanted.links));
+        assert_eq!(
+            (config.s3.listen, config.links.listen),
+            (parameters.s3, parameters.links)
+        );
     }
 
     #[tokio::test]
-    async fn what_is_generated_can_be_loaded_and_is_never_overwritten() {
+    async fn generated_files_load_and_are_never_overwritten() {
         let (home, env) = (tempfile::tempdir().unwrap(), Env::real());
-        let wanted = Generation {
+        let parameters = Generation {
             nodes: 4,
             folder: home.path().join("cluster"),
             s3: "127.0.0.1:3900".parse().unwrap(),
             links: None,
             admin: Some("127.0.0.1:4000".parse().unwrap()),
         };
-        let generated = generate(&env, &wanted).unwrap();
+        let generated = generate(&env, &parameters).unwrap();
         assert_eq!(generated.endpoints[3], "http://127.0.0.1:3903");
         let configs: Vec<Config> = generated
             .configs
@@ -391,11 +399,11 @@ mod tests {
         assert_eq!(configs[0].links.listen, "127.0.0.1:3904".parse().unwrap());
         let admin = AdminListen::At("127.0.0.1:4001".parse().unwrap());
         assert_eq!(configs[1].admin.listen, Some(admin));
-        assert!(matches!(generate(&env, &wanted), Err(GenerateError::Exists(_))));
+        assert!(matches!(generate(&env, &parameters), Err(GenerateError::Exists(_))));
         let high = Generation {
             s3: "127.0.0.1:65533".parse().unwrap(),
             folder: home.path().join("high"),
-            ..wanted
+            ..parameters
         };
         assert!(matches!(generate(&env, &high), Err(GenerateError::Ports { .. })));
         assert!(!home.path().join("high").exists());

@@ -1,10 +1,10 @@
-//! The layout that a cluster begins with, as every node's configuration gives it.
+//! The `[initial_layout]` section, from which every node computes the cluster's first layout.
 
 use serde::{Deserialize, Deserializer};
 use trellis_cluster::folder::NodeName;
 use trellis_env::size::Capacity;
 use trellis_spec::layout::assign::AssignError;
-use trellis_spec::layout::{Layout, Member, Wanted, first};
+use trellis_spec::layout::{Layout, LayoutRequirements, Member, first};
 
 use crate::address::{Hint, is_address};
 use crate::redundancy::Redundancy;
@@ -12,16 +12,16 @@ use crate::{BadValue, bad};
 
 const ZONE_MAX_BYTES: usize = 64;
 
-/// Layout 1. It must say the same on all nodes, but for addresses, and never change.
+/// The inputs of layout 1. Apart from addresses, they must be identical on all nodes, and must never change.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct InitialLayout {
-    /// Replicas of everything.
+    /// The number of replicas of each partition.
     pub replication_factor: u8,
-    /// In how many zones everything is.
+    /// The number of zones across which each partition is spread.
     #[serde(default)]
     pub zone_redundancy: Redundancy,
-    /// Into how many parts all keys are divided.
+    /// The number of partitions.
     #[serde(default = "partitions")]
     pub partitions: u32,
     /// The nodes.
@@ -32,19 +32,19 @@ pub struct InitialLayout {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LayoutNode {
-    /// What `trellis node id` prints on that node.
+    /// The output of `trellis node id` on that node.
     pub id: NodeName,
-    /// Nodes of one zone fail together.
+    /// The node's failure domain.
     pub zone: String,
-    /// How much it offers: a number of bytes, or a size as text.
+    /// The node's capacity, written as a number of bytes or as a size with a unit.
     #[serde(deserialize_with = "bytes")]
     pub capacity_bytes: u64,
-    /// Where the other nodes dial it: host and port. Where it is now, nodes tell each other.
+    /// The `host:port` at which peers first dial the node. Nodes learn later changes from each other.
     pub address: String,
 }
 
-fn bytes<'de, D: Deserializer<'de>>(written: D) -> Result<u64, D::Error> {
-    Capacity::deserialize(written).map(u64::from)
+fn bytes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
+    Capacity::deserialize(deserializer).map(u64::from)
 }
 
 fn partitions() -> u32 {
@@ -52,31 +52,31 @@ fn partitions() -> u32 {
 }
 
 impl InitialLayout {
-    /// The layout, the same on every node that is told the same.
+    /// Computes the layout. The result is deterministic, so nodes with the same inputs agree on it.
     pub fn layout(&self) -> Result<Layout, BadValue> {
         for node in &self.nodes {
             node.check()?;
         }
-        let wanted = Wanted {
+        let wanted = LayoutRequirements {
             members: self.nodes.iter().map(LayoutNode::member).collect(),
             replication_factor: self.replication_factor,
             redundancy: self.zone_redundancy.0,
         };
         first(wanted, self.partitions).map_err(|error| {
-            // Where hardly anything fits, the unit was most likely left out.
-            let not_meant = self.check_capacities().err();
-            not_meant.unwrap_or_else(|| bad(key_of(&error), error))
+            // If a capacity is tiny, the likely cause is a missing unit, so report that instead.
+            let implausible = self.check_capacities().err();
+            implausible.unwrap_or_else(|| bad(key_of(&error), error))
         })
     }
 
-    /// Refuses capacities that cannot be meant, while they can still be changed here.
+    /// Rejects implausibly small capacities, while they can still be corrected in the configuration.
     pub fn check_capacities(&self) -> Result<(), BadValue> {
         let mut capacities = self.nodes.iter().map(|node| Capacity(node.capacity_bytes));
         let checked = capacities.try_for_each(Capacity::check);
         checked.map_err(|error| bad("initial_layout.nodes.capacity_bytes", error))
     }
 
-    /// Where to look for the nodes.
+    /// The configured address of each node.
     pub fn addresses(&self) -> Vec<Hint> {
         let hint = |node: &LayoutNode| Hint {
             name: node.id,
@@ -86,7 +86,7 @@ impl InitialLayout {
     }
 }
 
-/// What to change when there is no such layout.
+/// The key that the operator must change to fix `error`.
 fn key_of(error: &AssignError) -> &'static str {
     match error {
         AssignError::Partitions(_) | AssignError::PartitionsChanged { .. } => "initial_layout.partitions",

@@ -1,5 +1,6 @@
-//! The first layout of a configuration, kept in the data folder in the words of the configuration: it must not change any
-//! more, and who changed it wants to know what it was.
+//! A reference copy of the `[initial_layout]` section, stored in the data directory.
+//!
+//! The section must not change once the node has started. If it does, the copy shows the operator the original values.
 
 use std::path::Path;
 
@@ -9,20 +10,20 @@ use trellis_env::secret_file::{self, SecretFileError};
 use crate::initial_layout::{InitialLayout, LayoutNode};
 
 const FILE: &str = "first-layout.toml";
-/// Differences that are told one by one.
-const TOLD_MAX: usize = 3;
-/// Enough of an id to tell nodes apart.
+/// The maximum number of differences that an error message lists.
+const LISTED_MAX: usize = 3;
+/// The number of digits of a node ID that suffice to distinguish nodes.
 const ID_DIGITS: usize = 16;
 
 #[derive(Deserialize)]
-struct Kept {
+struct StoredLayout {
     initial_layout: InitialLayout,
 }
 
-/// Keeps the layout that the node has begun with, with the addresses that it has now.
+/// Stores the node's initial layout, with the currently configured addresses.
 pub fn keep(data: &Path, layout: &InitialLayout) -> Result<(), SecretFileError> {
     let (path, text) = (data.join(FILE), text(layout));
-    match std::fs::read_to_string(&path).is_ok_and(|kept| kept == text) {
+    match std::fs::read_to_string(&path).is_ok_and(|stored| stored == text) {
         true => Ok(()),
         false => secret_file::write_public(&path, &text),
     }
@@ -30,66 +31,69 @@ pub fn keep(data: &Path, layout: &InitialLayout) -> Result<(), SecretFileError> 
 
 /// Parses an `[initial_layout]` table.
 pub fn parse(text: &str) -> Option<InitialLayout> {
-    toml::from_str::<Kept>(text).ok().map(|kept| kept.initial_layout)
+    toml::from_str::<StoredLayout>(text)
+        .ok()
+        .map(|stored| stored.initial_layout)
 }
 
-/// The layout that a node began with, as configurations have it; nothing before it has begun.
+/// The stored `[initial_layout]` table without comments, or `None` before the node's first start.
 pub fn text_of(data: &Path) -> Option<String> {
-    let kept = std::fs::read_to_string(data.join(FILE)).ok()?;
-    let lines = kept.lines().filter(|line| !line.starts_with('#'));
+    let stored = std::fs::read_to_string(data.join(FILE)).ok()?;
+    let lines = stored.lines().filter(|line| !line.starts_with('#'));
     Some(lines.map(|line| format!("{line}\n")).collect())
 }
 
-/// What to write into the configuration so that it has the layout that was kept, as the end of a sentence; nothing if none was.
+/// Describes how `now` differs from the stored layout, as a suffix for an error message. Empty if there is no stored
+/// layout or no difference.
 pub fn differences(data: &Path, now: &InitialLayout) -> String {
     let path = data.join(FILE);
-    let kept = std::fs::read_to_string(&path)
+    let stored = std::fs::read_to_string(&path)
         .ok()
-        .and_then(|text| toml::from_str::<Kept>(&text).ok());
-    let Some(Kept { initial_layout: kept }) = kept else {
+        .and_then(|text| toml::from_str::<StoredLayout>(&text).ok());
+    let Some(StoredLayout { initial_layout: stored }) = stored else {
         return String::new();
     };
-    let told = compare(&kept, now);
-    if told.is_empty() {
+    let changes = compare(&stored, now);
+    if changes.is_empty() {
         return String::new();
     }
-    let more = match told.len().saturating_sub(TOLD_MAX) {
+    let more = match changes.len().saturating_sub(LISTED_MAX) {
         0 => String::new(),
         more => format!(", and {more} more"),
     };
-    let told = told.into_iter().take(TOLD_MAX).collect::<Vec<_>>().join(", ");
-    format!(" ({told}{more}; {} contains the original layout)", path.display())
+    let changes = changes.into_iter().take(LISTED_MAX).collect::<Vec<_>>().join(", ");
+    format!(" ({changes}{more}; {} contains the original layout)", path.display())
 }
 
-fn compare(kept: &InitialLayout, now: &InitialLayout) -> Vec<String> {
-    let mut told = Vec::new();
-    let mut tell = |what: &str, kept: String, now: String| {
-        if kept != now {
-            told.push(format!("{what} was {kept}, not {now}"));
+fn compare(stored: &InitialLayout, now: &InitialLayout) -> Vec<String> {
+    let mut changes = Vec::new();
+    let mut compare_field = |what: &str, stored: String, now: String| {
+        if stored != now {
+            changes.push(format!("{what} was {stored}, not {now}"));
         }
     };
-    tell(
+    compare_field(
         "replication_factor",
-        kept.replication_factor.to_string(),
+        stored.replication_factor.to_string(),
         now.replication_factor.to_string(),
     );
-    tell("zone_redundancy", redundancy(kept), redundancy(now));
-    tell("partitions", kept.partitions.to_string(), now.partitions.to_string());
-    for node in &kept.nodes {
+    compare_field("zone_redundancy", redundancy(stored), redundancy(now));
+    compare_field("partitions", stored.partitions.to_string(), now.partitions.to_string());
+    for node in &stored.nodes {
         if let Some(other) = now.nodes.iter().find(|other| other.id == node.id) {
             let id = short(node);
-            tell(&format!("zone of {id}"), quoted(&node.zone), quoted(&other.zone));
+            compare_field(&format!("zone of {id}"), quoted(&node.zone), quoted(&other.zone));
             let capacities = [node, other].map(|node| node.capacity_bytes.to_string());
-            let [kept, now] = capacities;
-            tell(&format!("capacity_bytes of {id}"), kept, now);
+            let [stored, now] = capacities;
+            compare_field(&format!("capacity_bytes of {id}"), stored, now);
         }
     }
-    let lacks = |of: &InitialLayout, node: &LayoutNode| of.nodes.iter().all(|other| other.id != node.id);
-    let gone = kept.nodes.iter().filter(|node| lacks(now, node));
-    told.extend(gone.map(|node| format!("node {} was removed", short(node))));
-    let new = now.nodes.iter().filter(|node| lacks(kept, node));
-    told.extend(new.map(|node| format!("node {} was added", short(node))));
-    told
+    let omits = |of: &InitialLayout, node: &LayoutNode| of.nodes.iter().all(|other| other.id != node.id);
+    let removed = stored.nodes.iter().filter(|node| omits(now, node));
+    changes.extend(removed.map(|node| format!("node {} was removed", short(node))));
+    let new = now.nodes.iter().filter(|node| omits(stored, node));
+    changes.extend(new.map(|node| format!("node {} was added", short(node))));
+    changes
 }
 
 fn short(node: &LayoutNode) -> String {
@@ -104,7 +108,7 @@ fn redundancy(layout: &InitialLayout) -> String {
     }
 }
 
-/// As TOML has it: no text of a layout has a control character.
+/// Quotes a TOML string. Control characters are not escaped, because a layout cannot contain them.
 pub(crate) fn quoted(text: &str) -> String {
     format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
 }
@@ -165,14 +169,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_layout_is_read_as_it_was_kept(layout in layout()) {
-            let kept: Kept = toml::from_str(&text(&layout)).unwrap();
-            prop_assert_eq!(kept.initial_layout, layout);
+        fn stored_layout_round_trips(layout in layout()) {
+            let stored: StoredLayout = toml::from_str(&text(&layout)).unwrap();
+            prop_assert_eq!(stored.initial_layout, layout);
         }
     }
 
     #[test]
-    fn what_was_changed_is_told_and_where_the_rest_is() {
+    fn differences_list_the_changes_and_the_stored_file() {
         let home = tempfile::tempdir().unwrap();
         let node = |number: u8| LayoutNode {
             id: NodeName {
@@ -183,28 +187,28 @@ mod tests {
             capacity_bytes: 2_000_000_000_000,
             address: "home:1".to_owned(),
         };
-        let began = InitialLayout {
+        let original = InitialLayout {
             replication_factor: 1,
             zone_redundancy: Redundancy::default(),
             partitions: 256,
             nodes: vec![node(1), node(2)],
         };
-        assert_eq!(differences(home.path(), &began), "", "nothing was kept");
-        keep(home.path(), &began).unwrap();
-        let mut now = began.clone();
+        assert_eq!(differences(home.path(), &original), "", "no layout is stored");
+        keep(home.path(), &original).unwrap();
+        let mut now = original.clone();
         now.nodes[0].zone = "hoem".to_owned();
         now.nodes[1].address = "elsewhere:1".to_owned();
-        let told = differences(home.path(), &now);
+        let changes = differences(home.path(), &now);
         assert!(
-            told.starts_with(" (zone of 0101010101010101 was \"home\", not \"hoem\"; ") && told.contains(FILE),
-            "{told}"
+            changes.starts_with(" (zone of 0101010101010101 was \"home\", not \"hoem\"; ") && changes.contains(FILE),
+            "{changes}"
         );
         now.partitions = 64;
         now.nodes[1] = node(3);
-        let told = differences(home.path(), &now);
+        let changes = differences(home.path(), &now);
         assert!(
-            told.contains("partitions was 256, not 64") && told.contains(", and 1 more"),
-            "{told}"
+            changes.contains("partitions was 256, not 64") && changes.contains(", and 1 more"),
+            "{changes}"
         );
     }
 }

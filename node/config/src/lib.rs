@@ -1,7 +1,7 @@
-//! The configuration file of a production node.
+//! A node's configuration, and its [`membership`] in a cluster.
 //!
-//! Every limit and timeout has a name with its unit in it, a default, and a line in `deploy/trellis.example.toml`. A key
-//! that is not known is an error that names it and its line: a misspelt limit must not silently be the default.
+//! Every limit and timeout has its unit in its name, a default, and a line in `deploy/trellis.example.toml`. An unknown
+//! key is an error that reports the key and its line, so that a misspelt limit never silently keeps its default.
 //!
 //! This crate is internal: its interface can change in any release. Other programs use `trellis-node`.
 
@@ -38,7 +38,7 @@ use trellis_cluster::trace::{TRACE_MAX_BYTES, TRACE_PERCENT, TraceSettings};
 use trellis_env::logging::{self, LogFormat};
 use trellis_link::{ClusterSecret, Timing};
 use trellis_s3api::access::rate::{Rate, Rates};
-use trellis_s3api::front::FrontDoorConfig;
+use trellis_s3api::front::S3ServerConfig;
 use trellis_s3api::network::Network;
 use trellis_s3api::proxy::{Proxies, ProxyHeader};
 use trellis_storage::{BlockFolderConfig, BlocksConfig, RowsConfig};
@@ -70,142 +70,144 @@ pub const SECRET_VARIABLE: &str = "TRELLIS_CLUSTER_SECRET";
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Config {
-    /// Where the node keeps everything.
+    /// The data directory.
     #[serde(rename = "data_dir", alias = "data_folder")]
     pub data_folder: PathBuf,
-    /// The file with what all nodes of the cluster know; may come from the environment instead.
+    /// The file with the cluster secret. The secret may come from the environment instead.
     pub cluster_secret_file: Option<PathBuf>,
-    /// A file of credentials for an access key that is created when the cluster runs for the first time.
+    /// A credentials file with an access key that is created when the cluster first starts.
     pub first_access_key_file: Option<PathBuf>,
-    /// The folder of a trace of what this node does; without it, nothing is recorded.
+    /// The directory for this node's trace. If unset, no trace is recorded.
     pub trace: Option<PathBuf>,
-    /// What the trace may take.
+    /// The maximum total size of this node's trace files.
     #[serde(default = "trace_max_bytes")]
     pub trace_max_bytes: u64,
-    /// How many of a hundred rows it is about.
+    /// The percentage of rows that are traced.
     #[serde(default = "trace_percent")]
     pub trace_percent: u8,
-    /// The S3 front door.
+    /// The S3 server.
     #[serde(default)]
     pub s3: S3Config,
-    /// How objects are encrypted.
+    /// Server-side encryption.
     #[serde(default)]
     pub encryption: EncryptionConfig,
-    /// Buckets as websites.
+    /// Static website hosting.
     #[serde(default)]
     pub website: WebsiteConfig,
-    /// Certificates for S3 and websites, chosen by the name that a client asks for; without any, both speak plain HTTP.
+    /// TLS certificates for S3 and websites, selected by SNI. Without any, both use plain HTTP.
     #[serde(default)]
     pub certificate: Vec<CertificateConfig>,
     /// The console and the admin API.
     #[serde(default)]
     pub admin: AdminConfig,
-    /// Numbers for Prometheus.
+    /// Prometheus metrics.
     #[serde(default)]
     pub metrics: MetricsConfig,
-    /// Who can be told of changes of objects.
+    /// The targets of event notifications.
     #[serde(default)]
     pub webhook: Vec<WebhookConfig>,
-    /// The links between nodes.
+    /// Connections between nodes.
     #[serde(default)]
     pub links: LinksConfig,
-    /// The log.
+    /// Logging.
     #[serde(default)]
     pub log: LogConfig,
-    /// Limits of requests.
+    /// Limits and timeouts of requests and background work.
     #[serde(default)]
     pub limits: Limits,
-    /// The disk.
+    /// The row store.
     #[serde(default)]
     pub storage: RowsConfig,
-    /// How blocks lie on disk.
+    /// The storage format of blocks.
     #[serde(default)]
     pub blocks: BlocksConfig,
-    /// Folders for blocks, each on a disk of its own; without any, they are in the data folder.
+    /// Directories for blocks, each on a separate disk. Without any, blocks are stored in the data directory.
     #[serde(default, rename = "block_dir", alias = "block_folder")]
     pub block_folder: Vec<BlockFolderConfig>,
-    /// The layout that the cluster begins with.
+    /// The cluster's first layout.
     pub initial_layout: InitialLayout,
 }
 
-/// The S3 front door.
+/// The `[s3]` section.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct S3Config {
-    /// Where clients dial. By default only from this machine, because it speaks plain HTTP unless there is a certificate.
+    /// The listen address. It defaults to the loopback interface, because the server uses plain HTTP unless it has a
+    /// certificate.
     #[serde(deserialize_with = "listen::deserialize")]
     pub listen: SocketAddr,
     /// The region that requests must be signed for.
     pub region: String,
-    /// The domain in front of which bucket names may stand; path style always works.
+    /// The base domain for virtual-hosted-style requests. Path-style requests always work.
     pub domain: Option<String>,
-    /// Where people reach S3, if that is not where the node listens: links that the console makes begin so.
+    /// The URL at which users reach S3, if it differs from the listen address. The console uses it for the URLs that it
+    /// generates.
     pub public_url: Option<String>,
-    /// Where proxies are that are believed when they say who the client is.
+    /// The networks of the proxies that are trusted to report the client's address.
     pub trusted_proxies: Vec<Network>,
-    /// The header in which they say it.
+    /// The header in which trusted proxies report the client's address.
     pub proxy_header: ProxyHeader,
-    /// The largest request head.
+    /// The maximum size of a request's headers.
     pub header_max_bytes: usize,
-    /// The largest XML document.
+    /// The maximum size of an XML request body.
     pub xml_max_bytes: u64,
-    /// How long a request head may take to arrive.
+    /// The time limit for receiving a request's headers.
     pub header_read_timeout_ms: u64,
-    /// How long a client may send nothing in the middle of a body.
+    /// How long a client may stall in the middle of a body.
     pub body_idle_timeout_ms: u64,
     /// How long a connection may stay open between two requests.
     pub idle_timeout_ms: u64,
-    /// How long a node that is to stop serves on, while `/health` says already that it does not.
+    /// How long a node keeps serving during shutdown, while `/health` already reports it as unavailable.
     pub shutdown_delay_ms: u64,
-    /// How long open requests may take to end when the node stops.
+    /// How long shutdown waits for requests in progress.
     pub shutdown_grace_ms: u64,
-    /// How many keys of one DeleteObjects request are deleted at the same time.
+    /// The number of keys of one DeleteObjects request that are deleted concurrently.
     pub delete_parallelism: usize,
-    /// How many requests an access key may send in a second, unless it has a limit of its own; 0: any number.
+    /// The request rate limit of an access key that has no individual limit. 0 means unlimited.
     pub key_requests_per_s: u64,
-    /// The same of the bytes of bodies.
+    /// The bandwidth limit, for bodies, of an access key that has no individual limit. 0 means unlimited.
     pub key_bytes_per_s: u64,
-    /// Whether and how each request is written to the standard output.
+    /// The format of the access log on standard output.
     pub access_log: AccessLog,
 }
 
-/// Numbers for Prometheus.
+/// The `[metrics]` section, for Prometheus.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct MetricsConfig {
-    /// Where Prometheus asks for them; without it, nowhere.
+    /// The listen address. If unset, the listener is disabled.
     #[serde(deserialize_with = "listen::deserialize_optional")]
     pub listen: Option<SocketAddr>,
-    /// Whether it speaks TLS there, with the certificates for S3.
+    /// Whether the listener uses TLS, with the certificates for S3.
     pub tls: bool,
 }
 
-/// The links between nodes.
+/// The `[links]` section, for connections between nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct LinksConfig {
-    /// Where other nodes dial this one.
+    /// The listen address for peer connections.
     #[serde(deserialize_with = "listen::deserialize")]
     pub listen: SocketAddr,
-    /// Where other nodes are to dial this one, host and port, if that differs from what they are told otherwise: its
-    /// address in `initial_layout`, then where it listens, or from where they see it come.
+    /// The `host:port` at which peers should dial this node. If unset, the node advertises its address in
+    /// `initial_layout` and its listen address or, failing both, the source address that peers observe.
     pub advertise: Option<String>,
-    /// Their times.
+    /// Timeouts and intervals.
     pub timing: Timing,
 }
 
-/// The log.
+/// The `[log]` section.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct LogConfig {
-    /// What is logged.
+    /// The filter that selects log levels and modules.
     pub filter: String,
-    /// How its lines look.
+    /// The format of log lines.
     pub format: LogFormat,
 }
 
 impl Config {
-    /// The folders whose disks hold what the node stores.
+    /// The directories whose disks provide the node's capacity.
     #[doc(hidden)]
     pub fn disks(&self) -> Vec<&Path> {
         match self.block_folder.as_slice() {
@@ -234,9 +236,11 @@ impl Config {
             *path = folder.join(&*path);
         }
         for certificate in &mut self.certificate {
-            certificate.start_at(folder);
+            certificate.resolve_paths(folder);
         }
-        self.webhook.iter_mut().for_each(|webhook| webhook.start_at(folder));
+        self.webhook
+            .iter_mut()
+            .for_each(|webhook| webhook.resolve_paths(folder));
         for block_folder in &mut self.block_folder {
             block_folder.path = folder.join(&block_folder.path);
         }
@@ -245,8 +249,8 @@ impl Config {
     fn check(&self) -> Result<(), BadValue> {
         limits::check(self)?;
         logging::check(&self.log.filter).map_err(|error| bad("log.filter", error))?;
-        let offers_room = |folder: &BlockFolderConfig| folder.capacity.0 > 0;
-        if !self.block_folder.is_empty() && !self.block_folder.iter().any(offers_room) {
+        let has_capacity = |folder: &BlockFolderConfig| folder.capacity.0 > 0;
+        if !self.block_folder.is_empty() && !self.block_folder.iter().any(has_capacity) {
             return Err(bad(
                 "block_dir.capacity",
                 "is 0 for every directory; at least one must accept blocks",
@@ -265,9 +269,9 @@ impl Config {
         if self.metrics.tls && self.certificate.is_empty() {
             return Err(bad("metrics.tls", "requires a [[certificate]], but none is configured"));
         }
-        for (place, webhook) in self.webhook.iter().enumerate() {
+        for (index, webhook) in self.webhook.iter().enumerate() {
             webhook.check().map_err(|problem| bad("webhook", problem))?;
-            if self.webhook[..place].iter().any(|other| other.name == webhook.name) {
+            if self.webhook[..index].iter().any(|other| other.name == webhook.name) {
                 return Err(bad("webhook.name", format!("{} is defined twice", webhook.name)));
             }
         }
@@ -279,7 +283,7 @@ impl Config {
         self.initial_layout.layout().map(|_| ())
     }
 
-    /// What all nodes of the cluster know; `path` is the configuration's, for errors.
+    /// Loads the cluster secret from its file or variable. `path` is the configuration file, for error messages.
     pub fn cluster_secret(&self, path: &Path) -> Result<ClusterSecret, ConfigError> {
         let path = path.to_owned();
         let variables = Variables::of_process();
@@ -296,7 +300,7 @@ impl Config {
         }
     }
 
-    /// The access key that is created when the cluster runs for the first time, if there is to be one.
+    /// Loads the access key that is created when the cluster first starts, if one is configured.
     pub fn first_access_key(&self, path: &Path) -> Result<Option<NewKey>, ConfigError> {
         let Some(file) = &self.first_access_key_file else {
             return Ok(None);
@@ -309,7 +313,7 @@ impl Config {
         Ok(Some(credentials::read(file)?.ok_or_else(missing)?))
     }
 
-    /// How the node behaves.
+    /// Builds the node's runtime settings, and starts the access log if it is enabled.
     pub fn settings(&self) -> Settings {
         let s3 = &self.s3;
         Settings {
@@ -318,7 +322,7 @@ impl Config {
             rows: self.storage.clone(),
             block_folders: self.block_folder.clone(),
             blocks: self.blocks.clone(),
-            front: FrontDoorConfig {
+            front: S3ServerConfig {
                 region: s3.region.clone(),
                 domain: s3.domain.clone(),
                 proxies: Proxies {
@@ -340,7 +344,7 @@ impl Config {
                 log_request: s3.access_log.open(),
                 default_encryption: self.encryption.default.0.clone(),
                 customer_keys_over_http: self.encryption.customer_keys_over_http,
-                ..FrontDoorConfig::default()
+                ..S3ServerConfig::default()
             },
             public_url: s3.public_url.clone(),
             trace: self.trace.clone().map(|folder| TraceSettings {
@@ -364,7 +368,7 @@ fn trace_max_bytes() -> u64 {
 
 impl Default for S3Config {
     fn default() -> Self {
-        let front = FrontDoorConfig::default();
+        let front = S3ServerConfig::default();
         S3Config {
             listen: SocketAddr::from(([127, 0, 0, 1], 3900)),
             region: front.region,

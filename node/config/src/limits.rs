@@ -1,4 +1,4 @@
-//! Limits that would stop a node from working, or that contradict each other.
+//! Validation of the numeric limits in a configuration.
 
 use std::ops::RangeInclusive;
 
@@ -12,7 +12,7 @@ const GIB: u64 = 1 << 30;
 const TIB: u64 = 1 << 40;
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
-/// Refuses a configuration with which no node could work.
+/// Rejects limits that are out of range or that contradict each other.
 pub(crate) fn check(config: &Config) -> Result<(), BadValue> {
     for (key, value, range) in ranges(config) {
         if !range.contains(&value) {
@@ -33,7 +33,8 @@ pub(crate) fn check(config: &Config) -> Result<(), BadValue> {
     checked.map_err(|error| bad(format!("limits.{}", error.name), error))
 }
 
-/// Each number with what it may be, but for those that [`Limits::check`](trellis_cluster::Limits::check) knows.
+/// The key, value and allowed range of each limit, except those that [`Limits::check`](trellis_cluster::Limits::check)
+/// validates.
 fn ranges(config: &Config) -> Vec<(&'static str, u64, RangeInclusive<u64>)> {
     let (s3, timing, limits, storage) = (&config.s3, &config.links.timing, &config.limits, &config.storage);
     vec![

@@ -1,4 +1,4 @@
-//! In how many zones everything is to be, as people write it: a number, or `maximum`.
+//! The text form of the zone redundancy: a number, or `maximum`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,19 +8,19 @@ use trellis_spec::layout::assign::ZoneRedundancy;
 
 const MAXIMUM: &str = "maximum";
 
-/// Zones per partition: at least so many, or as many as there are.
+/// The number of zones per partition: a minimum, or as many as possible.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "Written", into = "Written")]
+#[serde(try_from = "ZoneRedundancyValue", into = "ZoneRedundancyValue")]
 pub struct Redundancy(pub ZoneRedundancy);
 
-/// Neither a number nor the word.
+/// The error for a value that is neither a number nor `maximum`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("zone redundancy must be a number of zones, or \"{MAXIMUM}\" for as many as possible")]
 pub struct NotARedundancy;
 
 #[derive(Serialize, Deserialize)]
 #[serde(untagged)]
-enum Written {
+enum ZoneRedundancyValue {
     Zones(u8),
     Word(String),
 }
@@ -52,23 +52,23 @@ impl FromStr for Redundancy {
     }
 }
 
-impl TryFrom<Written> for Redundancy {
+impl TryFrom<ZoneRedundancyValue> for Redundancy {
     type Error = NotARedundancy;
 
-    fn try_from(written: Written) -> Result<Self, NotARedundancy> {
-        match written {
-            Written::Zones(zones) => Ok(Redundancy(ZoneRedundancy::AtLeast(zones))),
-            Written::Word(word) if word == MAXIMUM => Ok(Redundancy::default()),
-            Written::Word(_) => Err(NotARedundancy),
+    fn try_from(value: ZoneRedundancyValue) -> Result<Self, NotARedundancy> {
+        match value {
+            ZoneRedundancyValue::Zones(zones) => Ok(Redundancy(ZoneRedundancy::AtLeast(zones))),
+            ZoneRedundancyValue::Word(word) if word == MAXIMUM => Ok(Redundancy::default()),
+            ZoneRedundancyValue::Word(_) => Err(NotARedundancy),
         }
     }
 }
 
-impl From<Redundancy> for Written {
+impl From<Redundancy> for ZoneRedundancyValue {
     fn from(redundancy: Redundancy) -> Self {
         match redundancy.0 {
-            ZoneRedundancy::Maximum => Written::Word(MAXIMUM.to_owned()),
-            ZoneRedundancy::AtLeast(zones) => Written::Zones(zones),
+            ZoneRedundancy::Maximum => ZoneRedundancyValue::Word(MAXIMUM.to_owned()),
+            ZoneRedundancy::AtLeast(zones) => ZoneRedundancyValue::Zones(zones),
         }
     }
 }
@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_redundancy_reads_back_as_written() {
+    fn redundancy_round_trips() {
         let numbers = (0..=u8::MAX).map(|zones| (zones.to_string(), zones.to_string()));
         for (text, json) in numbers.chain([("maximum".to_owned(), "\"maximum\"".to_owned())]) {
             let read: Redundancy = text.parse().unwrap();

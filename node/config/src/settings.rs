@@ -1,33 +1,33 @@
-//! What a node is told by its configuration.
+//! The runtime settings that are derived from a configuration.
 
 use trellis_cluster::Limits;
 use trellis_cluster::events::WebhookConfig;
 use trellis_cluster::trace::TraceSettings;
 use trellis_link::Timing;
-use trellis_s3api::front::FrontDoorConfig;
+use trellis_s3api::front::S3ServerConfig;
 use trellis_storage::{BlockFolderConfig, BlocksConfig, RowsConfig};
 
-/// How a node behaves, apart from who and where it is.
+/// A node's settings, other than its identity and addresses.
 #[derive(Clone, Default)]
 pub struct Settings {
-    /// Limits of the driver.
+    /// Limits and timeouts of requests and background work.
     pub limits: Limits,
-    /// Times of links.
+    /// Timeouts and intervals of peer connections.
     pub timing: Timing,
-    /// The row store; blocks keep the same reserve on their disks.
+    /// The row store. Its free-space reserve also applies to the disks for blocks.
     pub rows: RowsConfig,
-    /// Where blocks are kept; none means in the data folder.
+    /// The directories for blocks. If empty, blocks are stored in the data directory.
     pub block_folders: Vec<BlockFolderConfig>,
-    /// How blocks lie in their files.
+    /// The storage format of blocks.
     pub blocks: BlocksConfig,
-    /// The S3 front door; its clock and its health are the node's.
-    pub front: FrontDoorConfig,
-    /// Where people reach S3, if that is not where the node listens.
+    /// The S3 server. The node replaces its clock and its health check.
+    pub front: S3ServerConfig,
+    /// The URL at which users reach S3, if it differs from the listen address.
     pub public_url: Option<String>,
-    /// Whether what it does is written down.
+    /// The trace, if one is recorded.
     pub trace: Option<TraceSettings>,
-    /// What a day of lifecycle rules takes, if not a day.
+    /// Overrides the length of a day in lifecycle rules.
     pub lifecycle_day_ms: Option<u64>,
-    /// Who can be told of changes of objects.
+    /// The targets of event notifications.
     pub webhooks: Vec<WebhookConfig>,
 }

@@ -1,4 +1,4 @@
-//! The example and the documentation must name every key with its default, and mistakes must be named.
+//! Checks that the example and the manual list every key with its default, and that errors identify the invalid key.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -14,7 +14,7 @@ fn parse(text: &str) -> Result<Config, String> {
     Config::parse(text, Path::new("node.toml")).map_err(|error| error.to_string())
 }
 
-/// Every key with a default, by its full name, as TOML writes its value.
+/// The default of every key that has one, by its full name, formatted as in TOML.
 fn defaults() -> BTreeMap<String, String> {
     fn collect(prefix: &str, value: &impl Serialize, into: &mut BTreeMap<String, String>) {
         let serde_json::Value::Object(keys) = serde_json::to_value(value).unwrap() else {
@@ -80,12 +80,12 @@ fn the_manual_lists_every_number_with_its_default() {
     assert_eq!(
         listed,
         numbers.len(),
-        "docs/reference/configuration.md lists a limit that there is not"
+        "docs/reference/configuration.md lists a limit that does not exist"
     );
 }
 
 #[test]
-fn no_number_is_without_bounds() {
+fn every_number_has_an_upper_bound() {
     for (key, _) in defaults().into_iter().filter(|(_, value)| is_number(value)) {
         let name = key.rsplit('.').next().unwrap();
         let set = |line: &str| match line.strip_prefix(name) {
@@ -99,7 +99,7 @@ fn no_number_is_without_bounds() {
 }
 
 #[test]
-fn a_misspelt_key_is_named_with_its_line() {
+fn misspelt_key_is_named_with_its_line() {
     let typo = EXAMPLE.replace("\nhedge_ms", "\nhegde_ms");
     let line = typo.lines().position(|line| line.starts_with("hegde_ms")).unwrap() + 1;
     let error = parse(&typo).unwrap_err();
@@ -141,7 +141,7 @@ fn former_key_names_are_accepted_but_not_suggested() {
 }
 
 #[test]
-fn values_that_make_no_sense_are_named() {
+fn invalid_values_are_reported_with_their_key() {
     for (from, to, names) in [
         (
             "block_bytes = 1_048_576",
@@ -185,34 +185,38 @@ fn values_that_make_no_sense_are_named() {
 }
 
 #[test]
-fn block_folders_have_paths_and_capacities() {
+fn block_directories_need_a_path_and_a_capacity() {
     let with = |folders: &str| parse(&format!("{EXAMPLE}\n{folders}"));
     let folder = |capacity: &str| format!("[[block_dir]]\npath = \"/mnt/a\"\ncapacity = {capacity}\n");
     assert_eq!(parse(EXAMPLE).unwrap().block_folder, []);
     let config = with(&(folder("\"2TB\"") + &folder("1_000"))).unwrap();
     let capacities = config.block_folder.iter().map(|folder| folder.capacity.0);
     assert_eq!(capacities.collect::<Vec<_>>(), [2_000_000_000_000, 1_000]);
-    for (capacity, says) in [
+    for (capacity, expected) in [
         ("\"2T\"", "500GB, 2TB"),
         ("-1", "500GB, 2TB"),
         ("\"0\"", "at least one"),
     ] {
         let error = with(&folder(capacity)).unwrap_err();
-        assert!(error.contains("capacity") && error.contains(says), "{error}");
+        assert!(error.contains("capacity") && error.contains(expected), "{error}");
     }
     let error = with("[[block_dir]]\npath = \"/mnt/a\"\n").unwrap_err();
     assert!(error.contains("missing field `capacity`"), "{error}");
 }
 
 #[test]
-fn paths_start_at_the_folder_of_the_configuration() {
+fn relative_paths_resolve_against_the_configuration_directory() {
     let home = tempfile::tempdir().unwrap();
     let path = home.path().join("node.toml");
     let text = EXAMPLE.replace("\"/var/lib/trellis\"", "\"data\"");
     std::fs::write(&path, text).unwrap();
     let config = Config::load(&path).unwrap();
     assert_eq!(config.data_folder, home.path().join("data"));
-    assert_eq!(config.trace, None, "nothing is recorded unless somebody asks");
+    assert_eq!(config.trace, None, "tracing is off by default");
     let secret = config.cluster_secret_file.unwrap();
-    assert_eq!(secret, Path::new("/etc/trellis/cluster.secret"), "absolute paths stay");
+    assert_eq!(
+        secret,
+        Path::new("/etc/trellis/cluster.secret"),
+        "absolute paths are unchanged"
+    );
 }

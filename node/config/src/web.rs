@@ -1,4 +1,4 @@
-//! Websites, and certificates for all that clients dial.
+//! Settings for websites, TLS certificates and domain names.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -8,36 +8,36 @@ use trellis_s3api::tls::{CertificateFiles, Certificates, UnusableCertificate};
 
 use crate::{BadValue, Config, bad, listen};
 
-/// Buckets as websites.
+/// The `[website]` section, for static website hosting.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct WebsiteConfig {
-    /// Where browsers dial; without it, nowhere.
+    /// The listen address. If unset, the listener is disabled.
     #[serde(deserialize_with = "listen::deserialize_optional")]
     pub listen: Option<SocketAddr>,
-    /// The domain in front of which bucket names may stand; the whole name of a host can be that of a bucket besides.
+    /// The base domain whose subdomains are bucket names. A complete host name can also be the name of a bucket.
     pub domain: Option<String>,
 }
 
-/// A certificate with which S3 and websites speak TLS.
+/// A TLS certificate for S3 and websites.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CertificateConfig {
-    /// The file of the certificate, and behind it those of the authority.
+    /// The file with the certificate, followed by its chain.
     pub file: PathBuf,
-    /// The file of its private key.
+    /// The file with the private key.
     pub key: PathBuf,
 }
 
 impl CertificateConfig {
-    /// Relative paths start at the folder of the configuration.
-    pub(crate) fn start_at(&mut self, folder: &Path) {
+    /// Resolves relative paths against the directory of the configuration file.
+    pub(crate) fn resolve_paths(&mut self, folder: &Path) {
         self.file = folder.join(&self.file);
         self.key = folder.join(&self.key);
     }
 }
 
-/// Reads the certificates, if there are any.
+/// Loads the certificates. Returns `None` if none is configured.
 pub fn load(certificates: &[CertificateConfig]) -> Result<Option<Certificates>, UnusableCertificate> {
     let files = certificates.iter().map(|certificate| CertificateFiles {
         certificate: certificate.file.clone(),

@@ -1,10 +1,10 @@
-//! What to do about an error of the operating system.
+//! Advice to operators on errors from the operating system.
 
 use std::io;
 
 use rustix::io::Errno;
 
-/// The end of a sentence that names a file or folder and the error; empty where the error says enough.
+/// A suffix for a message that names a path and `error`. It is empty if there is no advice.
 pub fn advice(error: &io::Error) -> &'static str {
     match error.raw_os_error().map(Errno::from_raw_os_error) {
         Some(Errno::ACCESS | Errno::PERM) => {

@@ -1,14 +1,13 @@
-//! Values of any type that can be read, made of bytes that nobody chose.
+//! Generates arbitrary values of any deserialisable type from random bytes, for property tests and fuzzing.
 //!
-//! A type that derives `Deserialize` tells its reader what it is made of: fields, variants, lists of something. This reader has
-//! nothing to read, and makes up whatever it is asked for. So every variant of every enum is made, a new one from its first
-//! day on, and nobody keeps a list of them. A choice takes a byte. When there are none left, the first is chosen of
-//! everything: zero, nothing, the first variant; so fewer bytes make a smaller value, as a search for the smallest
-//! counterexample wants it.
+//! A derived `Deserialize` describes its type's fields, variants and sequences to the deserialiser. [`Choices`] is a
+//! deserialiser that generates whatever is requested, so it covers every variant of every enum, including new ones,
+//! without a list to maintain. Each choice consumes one byte. Once the bytes run out, every choice is the first: zero,
+//! `None` or the first variant. Fewer bytes therefore give a smaller value, which makes shrinking work.
 //!
-//! A type that is read from a text, or from whatever comes (`try_from`, `tag`, `flatten`), does not say what it is made of.
-//! Its values are put together by hand, of parts that are made here, and of variants by [`Choices::one_of`]. And a field
-//! that is skipped is the same in every value.
+//! Types that are parsed from text or need a self-describing format (`try_from`, `tag`, `flatten`) do not describe
+//! their structure. Their values must be built by hand from generated parts, with [`Choices::one_of`] for variants. A
+//! skipped field always has its default value.
 
 pub mod reader;
 
@@ -20,40 +19,40 @@ use std::vec::IntoIter;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// A list that is longer than a byte can say.
+/// The length of a long sequence, which does not fit into one byte.
 const LONG: usize = 300;
 
-/// Choices that are made already.
+/// A source of generated values, determined by a sequence of bytes.
 pub struct Choices {
     left: IntoIter<u8>,
-    /// Of all enums that were met, by their variants: which of these were made.
-    met: BTreeMap<&'static [&'static str], BTreeSet<usize>>,
+    /// For each enum encountered, identified by its variant names, the variants that were generated.
+    generated: BTreeMap<&'static [&'static str], BTreeSet<usize>>,
 }
 
 impl Choices {
-    /// These, one after the other.
+    /// A source that consumes `bytes` in order.
     pub fn of(bytes: Vec<u8>) -> Self {
         Choices {
             left: bytes.into_iter(),
-            met: BTreeMap::new(),
+            generated: BTreeMap::new(),
         }
     }
 
-    /// Any value of a type that says what it is made of. What its reader refuses, such as lists that are out of order, is
-    /// made again of the choices that are left.
+    /// Generates a value. If the type rejects it, for example because a list is unsorted, this retries with the
+    /// remaining bytes.
     pub fn any<T: DeserializeOwned>(&mut self) -> T {
         loop {
             let was_last = self.left.len() == 0;
             match T::deserialize(&mut *self) {
                 Ok(value) => return value,
-                Err(error) if was_last => panic!("{} cannot be made up: {error}", type_name::<T>()),
+                Err(error) if was_last => panic!("cannot generate a {}: {error}", type_name::<T>()),
                 Err(_) => _ = self.byte(),
             }
         }
     }
 
-    /// One of the variants that `next` makes, which is told the one before: nothing before the first. It makes nothing
-    /// behind the last. So a variant that is new does not compile there before it has its place.
+    /// Chooses one of the variants that `next` enumerates. `next` receives the previous variant, or `None` at first,
+    /// and returns `None` after the last. Its exhaustive `match` then fails to compile until a new variant is covered.
     pub fn one_of<T>(&mut self, next: impl Fn(Option<&T>, &mut Self) -> Option<T>) -> T {
         let mut variants = Vec::new();
         while let Some(variant) = next(variants.last(), self) {
@@ -63,7 +62,7 @@ impl Choices {
         variants.swap_remove(chosen)
     }
 
-    /// A few of these.
+    /// Generates a list, which is usually short.
     pub fn some<T>(&mut self, of: impl Fn(&mut Self) -> T) -> Vec<T> {
         (0..self.length()).map(|_| of(self)).collect()
     }
@@ -76,7 +75,7 @@ impl Choices {
         usize::from(self.byte()) % count
     }
 
-    /// As often a small one as a great one.
+    /// A number whose length in bytes is uniform, so that small numbers are as likely as large ones.
     fn number(&mut self) -> u64 {
         match self.below(10) {
             9 => u64::MAX,
@@ -98,38 +97,39 @@ impl Choices {
     }
 }
 
-/// The same of a value that is written as a JSON object or list.
+/// Asserts that a JSON object or array survives a round trip, and that its prefix of length `cut` (modulo its length)
+/// is rejected.
 pub fn is_kept_as_json<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T, cut: usize) {
-    let json = serde_json::to_string(value).expect("it has only texts as keys");
+    let json = serde_json::to_string(value).expect("all map keys are strings");
     let read = serde_json::from_str::<T>(&json).unwrap_or_else(|error| panic!("{error}: {json}"));
     assert_eq!(read, *value);
     let torn = serde_json::from_slice::<T>(&json.as_bytes()[..cut % json.len()]);
-    assert!(torn.is_err(), "read from the beginning alone: {torn:?}");
+    assert!(torn.is_err(), "a truncated document was accepted: {torn:?}");
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use trellis_spec::layout::LayoutVersion;
-    use trellis_spec::peer::{Answer, Envelope};
+    use trellis_spec::peer::{CallReply, Envelope};
     use trellis_spec::trace::Record;
 
     #[test]
-    fn every_variant_is_made() {
+    fn every_variant_is_generated() {
         let mut random = fastrand::Rng::with_seed(1);
         let bytes: Vec<u8> = std::iter::repeat_with(|| random.u8(..)).take(4 << 20).collect();
         let mut choices = Choices::of(bytes);
         while choices.left.len() > 0 {
-            choices.any::<(Envelope, Answer, Record)>();
+            choices.any::<(Envelope, CallReply, Record)>();
         }
-        assert!(choices.met.len() > 50, "{}", choices.met.len());
-        for (variants, made) in choices.met {
+        assert!(choices.generated.len() > 50, "{}", choices.generated.len());
+        for (variants, made) in choices.generated {
             assert_eq!(made.len(), variants.len(), "{variants:?}");
         }
     }
 
     #[test]
-    fn without_choices_everything_is_the_first_and_the_least() {
+    fn empty_input_generates_minimal_values() {
         let made = Choices::of(Vec::new()).any::<(Option<u8>, Vec<u8>, String, LayoutVersion, Record)>();
         let none = (None, Vec::new(), String::new(), LayoutVersion(0));
         assert_eq!((made.0, made.1, made.2, made.3), none);

@@ -1,8 +1,8 @@
-//! Time, randomness and spawning as parameters.
+//! A node's clock, randomness and tasks, and utilities that all its crates share.
 //!
-//! Everything in a node that wants the clock, a random number or a new task asks the [`Env`] it was given. The binary
-//! gives it tokio's; the simulation gives it a seeded twin in which time is virtual, the order of events is drawn from
-//! the seed and a crash is the end of every task that was spawned.
+//! Node code obtains time, random numbers and new tasks only from its [`Env`]. The binary supplies tokio and the
+//! operating system. The [`simulation`] supplies a deterministic environment, in which time is virtual, a seed
+//! determines the order of events, and a crash cancels all of a node's tasks.
 //!
 //! This crate is internal: its interface can change in any release. Other programs use `trellis-node`.
 
@@ -31,14 +31,14 @@ use std::time::Duration;
 /// Makes an `async fn` return a [`Boxed`] future.
 ///
 /// An optimised build compiles the body of an `async fn` again in every codegen unit that awaits it, together with all
-/// that it awaits in turn. A boxed function is compiled once, and an edit to it does not recompile its callers. Use it on
-/// the entry points of a component; it costs one allocation per call.
+/// that it awaits in turn. A boxed function is compiled once, and an edit to it does not recompile its callers. Use it
+/// on the entry points of a component; it costs one allocation per call.
 pub use async_recursion::async_recursion as boxed;
 
-/// A future on the heap, as traits that are used behind a pointer return it.
+/// A boxed future, as returned by the methods of trait objects.
 pub type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// What the outside world gives to a node besides network and storage.
+/// A node's access to the outside world, other than network and storage.
 #[derive(Clone)]
 pub struct Env {
     /// Wall and monotonic time.
@@ -49,34 +49,35 @@ pub struct Env {
     pub spawner: Arc<dyn Spawn>,
 }
 
-/// Time as a node sees it. Wall time may jump; monotonic time never falls.
+/// A node's clocks. Wall time may jump, but monotonic time never decreases.
 pub trait Clock: Send + Sync {
     /// Microseconds since the Unix epoch by the node's own, unsynchronised clock.
     fn wall_us(&self) -> u64;
     /// Time since an arbitrary moment before the node started.
     fn monotonic(&self) -> Duration;
-    /// Like [`monotonic`](Self::monotonic), but includes all time in which the machine may have been suspended. It can run ahead
-    /// of real time, so use it to bound the age of data, and never to wait out a grace period or to declare a peer absent.
+    /// Like [`monotonic`](Self::monotonic), but includes all time in which the machine may have been suspended. It can
+    /// run ahead of real time, so use it to bound the age of data, and never to wait out a grace period or to declare a
+    /// peer absent.
     fn monotonic_with_suspend(&self) -> Duration {
         self.monotonic()
     }
-    /// Ends after `duration` of monotonic time.
+    /// Completes after `duration` of monotonic time.
     fn sleep(&self, duration: Duration) -> Boxed<'static, ()>;
 }
 
 /// A source of random bytes.
 pub trait Random: Send + Sync {
-    /// Fills `bytes`. Good enough for keys and secrets outside the simulation.
+    /// Fills `bytes`. Outside the simulation, the bytes are suitable for keys and secrets.
     fn fill(&self, bytes: &mut [u8]);
 }
 
-/// Starts tasks that nobody waits for.
+/// Starts detached tasks.
 pub trait Spawn: Send + Sync {
-    /// Runs `task` until it ends or the node does.
+    /// Runs `task` until it finishes or the node stops.
     fn spawn(&self, name: &'static str, task: Boxed<'static, ()>);
 }
 
-/// The deadline passed before the answer came.
+/// A timeout expired before the future completed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Elapsed;
 
@@ -95,7 +96,7 @@ impl Env {
         bytes
     }
 
-    /// Waits for `future`, at most for `limit`.
+    /// Waits for `future` for at most `limit`.
     pub async fn timeout<T>(&self, limit: Duration, future: impl Future<Output = T>) -> Result<T, Elapsed> {
         tokio::select! {
             biased;

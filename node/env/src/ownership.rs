@@ -1,7 +1,7 @@
-//! Whose what root makes is.
+//! The ownership of files that root creates.
 //!
-//! A data folder belongs to the user that runs the node. Root may work on it too, and must not leave files there that this
-//! user cannot read: what root makes belongs to the owner of the folder that it lies in.
+//! A data directory belongs to the user that runs the node. Commands that run as root must not leave files there which
+//! that user cannot read, so new files are given to the owner of their directory.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -10,41 +10,41 @@ use std::path::Path;
 
 use rustix::fs::{Mode, OFlags, Stat, open, stat};
 
-/// The folder that a path lies in.
-pub(crate) fn folder_of(path: &Path) -> &Path {
+/// The directory that contains `path`.
+pub(crate) fn parent_dir(path: &Path) -> &Path {
     let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
     parent.unwrap_or(Path::new("."))
 }
 
-/// Gives what this process has just made to the owner of the folder that it lies in, if root made it.
-pub fn follow(made: impl AsFd, folder: impl FnOnce() -> rustix::io::Result<Stat>) {
+/// If this process runs as root, gives a file that it has just created to the owner of its directory.
+pub fn inherit_owner(created: impl AsFd, dir: impl FnOnce() -> rustix::io::Result<Stat>) {
     if !rustix::process::geteuid().is_root() {
         return;
     }
-    if let Ok(folder) = folder()
-        && folder.st_uid != 0
+    if let Ok(dir) = dir()
+        && dir.st_uid != 0
     {
-        // Some network file systems refuse it, and know nobody but one user anyway.
-        let _ = fchown(made, Some(folder.st_uid), Some(folder.st_gid));
+        // Some network file systems reject this, but they have only one user anyway.
+        let _ = fchown(created, Some(dir.st_uid), Some(dir.st_gid));
     }
 }
 
-/// The same for a folder that was just made.
-pub fn follow_folder(made: &Path) {
-    // The owner of the folder above may have put a link there meanwhile.
+/// Like [`inherit_owner`], for a directory that was just created.
+pub fn inherit_dir_owner(created: &Path) {
+    // The owner of the parent may have replaced it with a symbolic link in the meantime.
     let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    if let Ok(folder) = open(made, flags, Mode::empty()) {
-        follow(folder, || stat(folder_of(made)));
+    if let Ok(dir) = open(created, flags, Mode::empty()) {
+        inherit_owner(dir, || stat(parent_dir(created)));
     }
 }
 
-/// Makes a folder and its missing parents.
-pub fn create_folders(folder: &Path) -> io::Result<()> {
-    let missing = folder
+/// Creates a directory and its missing parents, each with the owner of its parent.
+pub fn create_dirs(dir: &Path) -> io::Result<()> {
+    let missing = dir
         .ancestors()
         .take_while(|path| !path.as_os_str().is_empty() && !path.exists());
     let missing: Vec<&Path> = missing.collect();
-    std::fs::create_dir_all(folder)?;
-    missing.into_iter().rev().for_each(follow_folder);
+    std::fs::create_dir_all(dir)?;
+    missing.into_iter().rev().for_each(inherit_dir_owner);
     Ok(())
 }

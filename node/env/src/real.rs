@@ -12,7 +12,7 @@ use crate::suspend::ClockSteps;
 use crate::{Boxed, Clock, Env, Random, Spawn, seeded};
 
 impl Env {
-    /// The environment of the machine this runs on. Must be called inside a tokio runtime, which then runs the tasks.
+    /// The real environment. It must be created inside a tokio runtime, which then runs its tasks.
     pub fn real() -> Self {
         Self {
             clock: Arc::new(MachineClock::start()),
@@ -47,7 +47,7 @@ impl Clock for MachineClock {
         reason = "this is the one place where a node reads the machine's clock"
     )]
     fn wall_us(&self) -> u64 {
-        // A clock before 1970 is a machine that lost its battery; the checks on clocks of peers will say so.
+        // A time before 1970 is reported as 0. The peers' clock checks then detect the skew.
         let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let wall_us = u64::try_from(since_epoch.as_micros()).unwrap_or(u64::MAX);
         wall_us.saturating_add_signed(seeded::selected().map_or(0, |defects| defects.clock_skew_us))
@@ -71,7 +71,7 @@ impl Clock for MachineClock {
 
 impl Random for SystemRandom {
     fn fill(&self, bytes: &mut [u8]) {
-        SecureRandom::fill(self, bytes).expect("the operating system gives randomness once it has booted");
+        SecureRandom::fill(self, bytes).expect("the operating system provides randomness after boot");
     }
 }
 
@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn clocks_move_and_randomness_differs() {
+    async fn clocks_advance_and_random_ids_differ() {
         let env = Env::real();
         let (before, with_suspend) = (env.clock.monotonic(), env.clock.monotonic_with_suspend());
         env.clock.sleep(Duration::from_millis(2)).await;
@@ -100,11 +100,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_spawned_task_runs_and_a_deadline_ends_a_wait() {
+    async fn spawned_task_runs_and_timeout_expires() {
         let env = Env::real();
         let (sender, receiver) = tokio::sync::oneshot::channel();
         env.spawner
-            .spawn("answer", Box::pin(async move { sender.send(7).unwrap() }));
+            .spawn("sender", Box::pin(async move { sender.send(7).unwrap() }));
         assert_eq!(receiver.await, Ok(7));
         let never = std::future::pending::<()>();
         assert_eq!(env.timeout(Duration::from_millis(1), never).await, Err(crate::Elapsed));

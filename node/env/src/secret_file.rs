@@ -1,4 +1,4 @@
-//! Small files, some of them secret: written whole or not at all, refused when others can read them.
+//! Small files that are replaced atomically. A secret file is rejected if other users can access it.
 
 use std::fs::{File, OpenOptions, Permissions};
 use std::io::{self, Read, Write};
@@ -8,20 +8,20 @@ use std::path::{Path, PathBuf};
 use rustix::fs::stat;
 
 use crate::advice::advice;
-use crate::ownership::{folder_of, follow};
+use crate::ownership::{inherit_owner, parent_dir};
 use crate::text;
 
-/// Permission bits that let anyone but the owner touch a file.
+/// The permission bits for the group and for other users.
 const FOREIGN_ACCESS_BITS: u32 = 0o077;
-/// A file longer than this is not one of ours.
+/// At most this much of a file is read. No valid file is longer.
 const FILE_MAX_BYTES: u64 = 4096;
 const SECRET_MODE: u32 = 0o600;
 const PUBLIC_MODE: u32 = 0o644;
 
-/// A small file cannot be used. Nothing was changed on the disk, unless it says so.
+/// Why a small file cannot be used. Nothing was changed on disk, unless the variant states otherwise.
 #[derive(Debug, thiserror::Error)]
 pub enum SecretFileError {
-    /// Others than the owner may read or write the file, so what is in it may not be a secret any more.
+    /// Users other than the owner can access the file, so the secret may be compromised.
     #[error(
         "{path} is accessible to users other than its owner (mode {mode:03o}); if no other user has read it, run \
          `chmod 600 {path}`, otherwise generate a new secret"
@@ -32,31 +32,31 @@ pub enum SecretFileError {
         /// Its permission bits.
         mode: u32,
     },
-    /// The file does not hold what it should.
+    /// The file's content is invalid.
     #[error("{path} does not contain {expected}")]
     Malformed {
         /// The file.
         path: PathBuf,
-        /// What it should hold.
+        /// A description of the expected content.
         expected: &'static str,
     },
-    /// Reading or writing failed. A file that was being made may lie beside its final name.
+    /// Reading or writing failed. A failed write may leave a temporary file in the same directory.
     #[error("cannot use {path}: {source}{}", advice(source))]
     Io {
         /// The file.
         path: PathBuf,
-        /// What the operating system said.
+        /// The underlying error.
         source: io::Error,
     },
 }
 
-/// The content of a secret file, if there is one; a file that others can read is refused.
+/// Reads a secret file, or returns `None` if it does not exist. Fails if other users can access it.
 pub fn read(path: &Path) -> Result<Option<Vec<u8>>, SecretFileError> {
     let file = match File::open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         opened => opened.map_err(failed(path))?,
     };
-    // The permissions of the open file, not of another file that lies at the path a moment later.
+    // Check the open file, because the path could refer to another file by now.
     let mode = file.metadata().map_err(failed(path))?.permissions().mode() & 0o777;
     if mode & FOREIGN_ACCESS_BITS != 0 && !is_named_by_variable(path) {
         let path = path.to_owned();
@@ -69,7 +69,7 @@ pub fn read(path: &Path) -> Result<Option<Vec<u8>>, SecretFileError> {
     Ok(Some(bytes))
 }
 
-/// The text in a secret file, if there is one; a file that others can read is refused.
+/// Like [`read`], but decodes the content as text.
 pub fn read_text(path: &Path) -> Result<Option<String>, SecretFileError> {
     let text = read(path)?.map(|bytes| text::decode(&bytes)).transpose();
     text.map_err(|_| malformed(path, "text"))
@@ -84,8 +84,8 @@ fn is_named_by_variable(path: &Path) -> bool {
     })
 }
 
-/// The value in a file that the user provides, such as a mounted secret, without surrounding white space. The file may have any
-/// mode. The error does not contain the value.
+/// The value in a file that the user provides, such as a mounted secret, without surrounding white space. The file may
+/// have any mode. The error does not contain the value.
 pub fn read_provided(path: &Path) -> Result<String, String> {
     const PROVIDED_MAX_BYTES: u64 = 64 << 10;
     let (mut bytes, shown) = (Vec::new(), path.display());
@@ -105,7 +105,7 @@ pub fn write(path: &Path, content: &[u8]) -> Result<(), SecretFileError> {
     replace(path, content, SECRET_MODE).map_err(failed(path))
 }
 
-/// Writes a file that everybody may read.
+/// Writes a world-readable file.
 pub fn write_public(path: &Path, text: &str) -> Result<(), SecretFileError> {
     replace(path, text.as_bytes(), PUBLIC_MODE).map_err(failed(path))
 }
@@ -116,29 +116,29 @@ pub fn malformed(path: &Path, expected: &'static str) -> SecretFileError {
     SecretFileError::Malformed { path, expected }
 }
 
-/// The error for a file that the operating system refused.
+/// Returns a function that wraps an I/O error on `path`.
 pub fn failed(path: &Path) -> impl FnOnce(io::Error) -> SecretFileError {
     let path = path.to_owned();
     move |source| SecretFileError::Io { path, source }
 }
 
-/// Writes beside the final name and renames, so that a crash leaves no half of a file under it.
+/// Writes a temporary file and renames it, so that a crash never leaves a partial file at `path`.
 fn replace(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
-    let (beside, folder) = (path.with_extension("new"), folder_of(path));
-    // Nothing is written to a leftover: if its sync failed, later ones may succeed without writing it.
-    match std::fs::remove_file(&beside) {
+    let (temporary, dir) = (path.with_extension("new"), parent_dir(path));
+    // Never reuse a leftover file: if its sync failed, later syncs may succeed without writing it.
+    match std::fs::remove_file(&temporary) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         removed => removed?,
     }
     let mut options = OpenOptions::new();
-    let mut file = options.write(true).create_new(true).mode(mode).open(&beside)?;
-    // Those that the umask left of them.
+    let mut file = options.write(true).create_new(true).mode(mode).open(&temporary)?;
+    // The umask may have cleared some bits of the mode.
     file.set_permissions(Permissions::from_mode(mode))?;
-    follow(&file, || stat(folder));
+    inherit_owner(&file, || stat(dir));
     file.write_all(content)?;
     file.sync_all()?;
-    std::fs::rename(&beside, path)?;
-    File::open(folder)?.sync_all()
+    std::fs::rename(&temporary, path)?;
+    File::open(dir)?.sync_all()
 }
 
 #[cfg(test)]
@@ -146,41 +146,41 @@ mod tests {
     use super::*;
 
     #[test]
-    fn secrets_are_private_and_exposed_ones_are_refused() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("secret");
+    fn secrets_are_private_and_exposed_ones_are_rejected() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("secret");
         assert_eq!(read(&path).unwrap(), None);
         write(&path, b"text").unwrap();
         assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
         assert_eq!(read_text(&path).unwrap().as_deref(), Some("text"));
         for mode in [0o644, 0o640, 0o660, 0o602] {
             std::fs::set_permissions(&path, Permissions::from_mode(mode)).unwrap();
-            let refused = read(&path).unwrap_err();
+            let rejection = read(&path).unwrap_err();
             assert!(
-                matches!(refused, SecretFileError::Exposed { mode: found, .. } if found == mode),
-                "{refused}"
+                matches!(rejection, SecretFileError::Exposed { mode: found, .. } if found == mode),
+                "{rejection}"
             );
         }
     }
 
     #[test]
-    fn writing_replaces_the_file_and_leaves_nothing_beside_it() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("file.txt");
-        std::fs::write(folder.path().join("file.new"), "a leftover that is longer").unwrap();
-        let leftover = File::open(folder.path().join("file.new")).unwrap();
+    fn write_replaces_file_and_leaves_no_temporary_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("file.txt");
+        std::fs::write(dir.path().join("file.new"), "a leftover that is longer").unwrap();
+        let leftover = File::open(dir.path().join("file.new")).unwrap();
         write(&path, b"one").unwrap();
         assert_eq!(io::read_to_string(leftover).unwrap(), "a leftover that is longer");
         write_public(&path, "two").unwrap();
         assert_eq!(std::fs::read_to_string(&path).unwrap(), "two");
         assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o644);
-        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1);
+        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
     }
 
     #[test]
-    fn what_is_no_text_is_malformed() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("secret");
+    fn invalid_text_is_reported_as_malformed() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("secret");
         write(&path, &[0xff]).unwrap();
         assert!(matches!(read_text(&path), Err(SecretFileError::Malformed { .. })));
     }

@@ -1,9 +1,9 @@
 //! Deliberate defects, with which the tests show that their checkers detect bugs.
 //!
-//! A build with debug assertions, or with the feature `seeded-bugs`, reads a switch that is off until
-//! [`select`] is called. Only `trellis-seeded` and the simulator call it; the `trellis` binary contains neither the names
-//! of the bugs nor the variables that select them (`node/tests/command_line/sound_rules.rs`). In any other build, the
-//! rules are [`Sound`](trellis_spec::flaw::Sound) and every check is the constant `false`.
+//! A build with debug assertions, or with the feature `seeded-bugs`, reads a switch that is off until [`select`] is
+//! called. Only `trellis-seeded` and the simulator call it; the `trellis` binary contains neither the names of the bugs
+//! nor the variables that select them (`node/tests/command_line/sound_rules.rs`). In any other build, the rules are
+//! [`Sound`](trellis_spec::flaw::Sound) and every check is the constant `false`.
 
 use std::sync::OnceLock;
 

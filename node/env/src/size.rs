@@ -1,20 +1,20 @@
-//! Sizes as people write them: a number and a unit.
+//! Parsing and formatting of sizes with units.
 
 use serde::{Deserialize, Serialize};
 
-/// No node and no disk is smaller: less than half a segment of the log would fit. A number below it was meant in another unit.
+/// The minimum capacity of a node or disk: half a log segment. A smaller number almost certainly lacks a unit.
 pub const CAPACITY_MIN_BYTES: u64 = 16 << 20;
 
-/// A size as people write it: a number and a unit, decimal as disks are sold or binary. Without a unit it is bytes, if that
-/// can be meant.
+/// Parses a number with a decimal (`GB`) or binary (`GiB`) unit. A number without a unit means bytes, and must be at
+/// least [`CAPACITY_MIN_BYTES`].
 pub fn parse_bytes(text: &str) -> Result<u64, NotASize> {
     match read(text)? {
-        (bytes, Unit::Left) if bytes < CAPACITY_MIN_BYTES => Err(NotASize::NotMeant(NotMeant(bytes))),
-        (bytes, Unit::Left | Unit::Named) => Ok(bytes),
+        (bytes, Unit::Omitted) if bytes < CAPACITY_MIN_BYTES => Err(NotASize::NotMeant(SizeTooSmall(bytes))),
+        (bytes, Unit::Omitted | Unit::Named) => Ok(bytes),
     }
 }
 
-/// A size as people write it, to three digits, rounded down: [`parse_bytes`] reads it.
+/// Formats a size with a decimal unit, rounded down to three digits. [`parse_bytes`] accepts the result.
 pub fn written(bytes: u64) -> String {
     const UNITS: [&str; 7] = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
     let (mut unit, mut whole, mut rest) = (0, bytes, 0);
@@ -32,11 +32,11 @@ pub fn written(bytes: u64) -> String {
     format!("{whole}{point}{fraction}{}", UNITS[unit])
 }
 
-/// Whether somebody said what a number counts.
+/// Whether a size was written with a unit.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Unit {
     Named,
-    Left,
+    Omitted,
 }
 
 fn read(text: &str) -> Result<(u64, Unit), NotASize> {
@@ -66,49 +66,49 @@ fn read(text: &str) -> Result<(u64, Unit), NotASize> {
     let scaled: u128 = format!("{whole}{fraction}").parse().map_err(|_| NotASize::Malformed)?;
     let bytes = scaled.checked_mul(u128::from(unit)).ok_or(NotASize::Malformed)? / 10_u128.pow(digits);
     let bytes = u64::try_from(bytes).ok().filter(|bytes| *bytes > 0);
-    let unit = if name.is_empty() { Unit::Left } else { Unit::Named };
+    let unit = if name.is_empty() { Unit::Omitted } else { Unit::Named };
     Ok((bytes.ok_or(NotASize::Malformed)?, unit))
 }
 
-/// Not a size.
+/// Why a size cannot be parsed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum NotASize {
-    /// It cannot be read.
+    /// The syntax is invalid, or the size is zero or too large.
     #[error("a size is a number and a unit, such as 500GB, 2TB or 1.5TiB, and must be greater than zero")]
     Malformed,
-    /// Nobody means so few bytes.
+    /// The number has no unit and is implausibly small.
     #[error(transparent)]
-    NotMeant(NotMeant),
+    NotMeant(SizeTooSmall),
 }
 
-/// A number of bytes that was meant in another unit.
+/// A number of bytes below [`CAPACITY_MIN_BYTES`], which probably lacks a unit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{0} bytes is less than the minimum of 16MiB; a number without a unit means bytes, so add a unit, such as {likely}", likely = likely(.0)
+    "{0} bytes is less than the minimum of 16MiB; a number without a unit means bytes, so add a unit, such as {suggestion}", suggestion = suggestion(.0)
 )]
-pub struct NotMeant(pub u64);
+pub struct SizeTooSmall(pub u64);
 
-/// What somebody who left the unit out may have had in mind.
-fn likely(number: &u64) -> String {
+/// Suggests the size that was probably intended.
+fn suggestion(number: &u64) -> String {
     match number {
         0..100 => format!("{number}TB"),
         100..100_000 => format!("{number}GB"),
-        // It may have had a unit, and be too little.
+        // The size may have had a unit, and simply be too small.
         _ => "500GB".to_owned(),
     }
 }
 
-/// How much of a disk is for something, as a configuration says it: a size as text, or a number of bytes. Zero is said as
-/// `"0"`.
+/// A configured capacity: a size with a unit, or a number of bytes. As a string, zero is written `"0"`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(try_from = "Written", into = "u64")]
+#[serde(try_from = "RawCapacity", into = "u64")]
 pub struct Capacity(pub u64);
 
 impl Capacity {
-    /// Refuses what cannot be meant. Where it was taken before, it works as a share beside others, and stays.
-    pub fn check(self) -> Result<(), NotMeant> {
+    /// Rejects a nonzero capacity below the minimum. Apply this only to new entries, because an existing small value
+    /// still works as a relative weight.
+    pub fn check(self) -> Result<(), SizeTooSmall> {
         match self.0 {
-            1..CAPACITY_MIN_BYTES => Err(NotMeant(self.0)),
+            1..CAPACITY_MIN_BYTES => Err(SizeTooSmall(self.0)),
             _ => Ok(()),
         }
     }
@@ -116,19 +116,19 @@ impl Capacity {
 
 #[derive(Deserialize)]
 #[serde(untagged, expecting = "a size is a number and a unit, such as 500GB, 2TB or 1.5TiB")]
-enum Written {
+enum RawCapacity {
     Bytes(u64),
     Text(String),
 }
 
-impl TryFrom<Written> for Capacity {
+impl TryFrom<RawCapacity> for Capacity {
     type Error = NotASize;
 
-    fn try_from(written: Written) -> Result<Self, NotASize> {
+    fn try_from(written: RawCapacity) -> Result<Self, NotASize> {
         match written {
-            Written::Bytes(bytes) => Ok(Capacity(bytes)),
-            Written::Text(text) if text == "0" => Ok(Capacity(0)),
-            Written::Text(text) => read(&text).map(|(bytes, _)| Capacity(bytes)),
+            RawCapacity::Bytes(bytes) => Ok(Capacity(bytes)),
+            RawCapacity::Text(text) if text == "0" => Ok(Capacity(0)),
+            RawCapacity::Text(text) => read(&text).map(|(bytes, _)| Capacity(bytes)),
         }
     }
 }
@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_are_read_as_people_write_them() {
+    fn sizes_with_units_are_parsed() {
         for (text, size) in [
             ("2_000_000_000", 2_000_000_000),
             ("1B", 1),
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_for_people_can_be_typed_again() {
+    fn formatted_size_can_be_parsed() {
         for (bytes, text) in [
             (999, "999B"),
             (630_800_000, "630MB"),
@@ -187,18 +187,21 @@ mod tests {
     }
 
     #[test]
-    fn a_number_that_cannot_be_bytes_is_refused_with_the_unit_to_write() {
-        for (text, says) in [
+    fn small_number_without_unit_is_rejected_with_suggestion() {
+        for (text, expected) in [
             ("2", "add a unit, such as 2TB"),
             ("500", "500GB"),
             ("4_000_000", "500GB"),
         ] {
-            let refused = parse_bytes(text).unwrap_err().to_string();
-            assert!(refused.contains(says) && refused.contains(" bytes"), "{refused}");
+            let rejection = parse_bytes(text).unwrap_err().to_string();
+            assert!(
+                rejection.contains(expected) && rejection.contains(" bytes"),
+                "{rejection}"
+            );
         }
         assert_eq!(parse_bytes("16777216"), Ok(CAPACITY_MIN_BYTES));
-        assert_eq!(Capacity(0).check(), Ok(()), "it gives its blocks to others");
-        assert_eq!(Capacity(2).check(), Err(NotMeant(2)));
+        assert_eq!(Capacity(0).check(), Ok(()), "zero drains a disk");
+        assert_eq!(Capacity(2).check(), Err(SizeTooSmall(2)));
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! Time that passes while the machine is suspended.
 //!
-//! `CLOCK_BOOTTIME` includes a suspend that the kernel knows of. A virtual machine that its host paused may see only that its wall
-//! clock is set forward. That cannot be distinguished from the correction of a slow clock, so every forward step counts as
-//! elapsed time. A backward step is ignored.
+//! `CLOCK_BOOTTIME` includes a suspend that the kernel knows of. A virtual machine that its host paused may see only
+//! that its wall clock is set forward. That cannot be distinguished from the correction of a slow clock, so every
+//! forward step counts as elapsed time. A backward step is ignored.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -16,13 +16,15 @@ pub(crate) struct ClockSteps(Mutex<Steps>);
 
 #[derive(Default)]
 struct Steps {
-    /// The wall time minus the time since boot, as of the last step. Slewing affects both clocks, and does not change it.
+    /// The wall time minus the time since boot, as of the last step. Slewing affects both clocks, and does not change
+    /// it.
     offset_us: Option<i128>,
     forward: Duration,
 }
 
 impl ClockSteps {
-    /// `read` returns the time since boot and the wall time in microseconds. It runs under the lock, so the result never falls.
+    /// `read` returns the time since boot and the wall time in microseconds. It runs under the lock, so the result
+    /// never decreases.
     pub(crate) fn elapsed(&self, read: impl FnOnce() -> (Duration, u64)) -> Duration {
         let mut steps = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let (since_boot, wall_us) = read();

@@ -1,7 +1,7 @@
-//! What hand-made concurrent code is made of.
+//! The synchronisation primitives for code that is tested with loom.
 //!
-//! `verification/tests/loom` includes the files that take it from here and gives them loom's twins instead, to try every
-//! order in which their threads may run.
+//! `verification/tests/loom` includes the files that import them from here, and substitutes loom's versions in order to
+//! explore every interleaving of their threads.
 
 pub use std::sync::atomic::{AtomicU64, Ordering};
 pub use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};

@@ -77,7 +77,8 @@ pub mod table {
         SCRUB = b's';
         /// A single row: the last date that a single node has accepted.
         CLOCK = b't';
-        /// Usage counters. The key of a partition epoch marks it as counted, and the key of a bucket holds its counters.
+        /// Usage counters. The key of a partition epoch marks it as counted, and the key of a bucket holds its
+        /// counters.
         TALLIES = b'u';
     }
 }

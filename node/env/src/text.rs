@@ -1,6 +1,7 @@
-//! Texts that people write: files as editors save them, with what they put into them unasked, and sizes.
+//! Decoding of hand-written text files, and hints about look-alike characters that editors insert.
 
-/// The text of a file in UTF-8 or UTF-16, without the mark that some editors begin it with; or what is in the way, and where.
+/// Decodes UTF-8 or UTF-16, and removes any byte order mark. The error describes the problem and, if possible, its
+/// line.
 pub fn decode(bytes: &[u8]) -> Result<String, String> {
     let text = match utf16(bytes) {
         Some(units) => {
@@ -16,14 +17,14 @@ pub fn decode(bytes: &[u8]) -> Result<String, String> {
             text.strip_prefix('\u{feff}').unwrap_or(text).to_owned()
         }
     };
-    // Lines may end as on old Macs.
+    // Convert the CR line endings of classic Mac OS.
     Ok(match text.contains('\n') {
         true => text,
         false => text.replace('\r', "\n"),
     })
 }
 
-/// The units of a text in UTF-16, if it is one: it begins with a mark, or with a plain letter, bracket, hash sign or space.
+/// The code units of a UTF-16 text, which is detected by a byte order mark or by a zero byte in its first character.
 fn utf16(bytes: &[u8]) -> Option<Vec<u16>> {
     let (unit, bytes): (fn([u8; 2]) -> u16, _) = match bytes {
         [0xff, 0xfe, rest @ ..] => (u16::from_le_bytes, rest),
@@ -37,19 +38,19 @@ fn utf16(bytes: &[u8]) -> Option<Vec<u16>> {
 
 /// A TOML error, with a hint if its line contains a look-alike character.
 pub fn toml_problem(text: &str, error: &toml::de::Error) -> String {
-    let odd = error.span().and_then(|span| odd_sign(text, span.start));
-    let odd = odd.map(|odd| format!("\n{odd}")).unwrap_or_default();
-    format!("{}{odd}", error.to_string().trim_end())
+    let hint = error.span().and_then(|span| describe_lookalike(text, span.start));
+    let hint = hint.map(|hint| format!("\n{hint}")).unwrap_or_default();
+    format!("{}{hint}", error.to_string().trim_end())
 }
 
-/// What looks like a sign of TOML in the line of an error, and is none.
-pub(crate) fn odd_sign(text: &str, at: usize) -> Option<String> {
+/// Describes a look-alike character in the line that contains the byte offset `at`, if there is one.
+pub(crate) fn describe_lookalike(text: &str, at: usize) -> Option<String> {
     let line = text.get(..at)?.matches('\n').count();
-    let sign = odd_sign_in(text.lines().nth(line)?)?;
-    let (is, instead) = kind(sign)?;
-    let shown = match sign.is_alphanumeric() || sign.is_whitespace() || instead == "nothing" {
-        true => format!("U+{:04X}", u32::from(sign)),
-        false => sign.to_string(),
+    let character = find_lookalike(text.lines().nth(line)?)?;
+    let (is, instead) = kind(character)?;
+    let shown = match character.is_alphanumeric() || character.is_whitespace() || instead == "nothing" {
+        true => format!("U+{:04X}", u32::from(character)),
+        false => character.to_string(),
     };
     Some(format!(
         "line {} contains {shown}, {is}, where TOML expects {instead}; some editors and web pages insert this \
@@ -58,25 +59,25 @@ pub(crate) fn odd_sign(text: &str, at: usize) -> Option<String> {
     ))
 }
 
-/// The first odd sign that is in no comment, and in no string that ends.
-fn odd_sign_in(line: &str) -> Option<char> {
+/// The first look-alike character outside comments and terminated strings.
+fn find_lookalike(line: &str) -> Option<char> {
     let (mut quote, mut quoted) = (None, None);
-    for sign in line.chars() {
+    for character in line.chars() {
         match quote {
-            None if sign == '#' => return None,
-            None if kind(sign).is_some() => return Some(sign),
-            None if sign == '"' || sign == '\'' => quote = Some(sign),
+            None if character == '#' => return None,
+            None if kind(character).is_some() => return Some(character),
+            None if character == '"' || character == '\'' => quote = Some(character),
             None => {}
-            Some(begun) if sign == begun => (quote, quoted) = (None, None),
-            Some(_) => quoted = quoted.or(kind(sign).map(|_| sign)),
+            Some(opening) if character == opening => (quote, quoted) = (None, None),
+            Some(_) => quoted = quoted.or(kind(character).map(|_| character)),
         }
     }
     quoted
 }
 
-/// What a sign is that is easily taken for another, and for which.
-fn kind(sign: char) -> Option<(&'static str, &'static str)> {
-    Some(match sign {
+/// For a look-alike character, its description and what TOML expects instead.
+fn kind(character: char) -> Option<(&'static str, &'static str)> {
+    Some(match character {
         '“' | '”' | '„' | '‟' | '«' | '»' | '″' | '＂' => ("a typographic quotation mark", "\""),
         '‘' | '’' | '‚' | '‛' | '‹' | '›' | '′' | '´' => ("a typographic quotation mark", "'"),
         '\u{a0}' | '\u{2007}' | '\u{202f}' | '\u{3000}' => ("a non-standard space", "a plain space"),
@@ -94,7 +95,7 @@ mod tests {
     const TEXT: &str = "# Büro\r\nzone = \"büro\"\r\n";
 
     #[test]
-    fn whatever_an_editor_saves_is_the_same_text() {
+    fn all_supported_encodings_decode_to_same_text() {
         let utf16 = |unit: fn(u16) -> [u8; 2], mark: &str| -> Vec<u8> {
             format!("{mark}{TEXT}").encode_utf16().flat_map(unit).collect()
         };
@@ -112,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_text_is_said_to_be_none_with_its_line() {
+    fn invalid_text_is_rejected_with_line_number() {
         let latin1 = decode(b"a = 1\n# B\xfcro\n").unwrap_err();
         assert!(latin1.contains("line 2") && latin1.contains("UTF-8"), "{latin1}");
         assert!(decode(&[0xff, 0xfe, 0x00, 0xd8]).is_err(), "half of a character");
@@ -123,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn signs_that_look_like_those_of_toml_are_named() {
+    fn lookalike_characters_in_toml_are_described() {
         for (line, names) in [
             ("zone = “home”", "“, a typographic quotation mark"),
             ("zone = ‘home’", "where TOML expects '"),
@@ -132,12 +133,12 @@ mod tests {
         ] {
             let text = format!("a = 1\n{line}\n");
             let at = toml::from_str::<toml::Table>(&text).unwrap_err().span().unwrap().start;
-            let said = odd_sign(&text, at).unwrap();
-            assert!(said.contains("line 2") && said.contains(names), "{said}");
+            let message = describe_lookalike(&text, at).unwrap();
+            assert!(message.contains("line 2") && message.contains(names), "{message}");
         }
         for plain in ["b = = 2", "b = \"it’s\" 2", "b = = 2 # it’s"] {
-            assert_eq!(odd_sign(plain, 4), None, "{plain}");
+            assert_eq!(describe_lookalike(plain, 4), None, "{plain}");
         }
-        assert!(odd_sign("zone = \"home”", 8).is_some_and(|said| said.contains('”')));
+        assert!(describe_lookalike("zone = \"home”", 8).is_some_and(|message| message.contains('”')));
     }
 }

@@ -33,7 +33,7 @@ pub(crate) async fn push(device: &Device, server: &Server) -> Result<usize> {
     Ok(operations)
 }
 
-/// What a device has merged from the server.
+/// The data that a device has merged from the server.
 pub(crate) struct Pulled {
     /// The titles of the notes that changed.
     pub(crate) titles: BTreeSet<String>,

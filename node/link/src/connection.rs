@@ -1,8 +1,8 @@
-//! One connection after its handshake, the same for the side that dialed and the side that listened.
+//! An established connection. The dialing and the listening side use the same code.
 //!
-//! A connection is one task that reads, writes and watches. Frames to send wait in a queue; the writer takes what is there
-//! as one batch, writes it and flushes once, so that under load many small frames share a TLS record and a system call.
-//! Both sides send pings, by which they detect that the path is cut or the peer is stuck ([`heartbeat`]).
+//! One task reads, writes and monitors the connection. Outgoing frames wait in a queue. The writer drains the queue in
+//! batches and flushes once per batch, so that under load many small frames share a TLS record and a system call. Both
+//! sides send pings to detect a broken path or a stuck peer ([`heartbeat`]).
 
 mod heartbeat;
 
@@ -19,16 +19,16 @@ use trellis_env::Env;
 use crate::Lane;
 use crate::frame::{Batch, Frame, HEADER_BYTES, Header, Violation};
 use crate::handshake::Stream;
-use crate::limits::{Timing, Turn, Window};
+use crate::limits::{ServingPermit, Timing, Window};
 use crate::queue::Queue;
 pub(crate) use heartbeat::{IDLE_INTERVAL, Idling, Side};
 
-/// A new round trip time counts for one part in so many of the estimate.
+/// A new sample contributes 1/N to the moving average of the round-trip time.
 const ROUND_TRIP_WEIGHT: u64 = 8;
 
-/// Why a connection ended.
+/// The reason why a connection closed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Ending {
+pub(crate) enum CloseReason {
     #[error("closed by the peer")]
     Closed,
     #[error("closed by this node")]
@@ -41,80 +41,84 @@ pub(crate) enum Ending {
     Io(io::Error),
 }
 
-/// What to do with requests or answers that arrive.
+/// Handles incoming requests or replies.
 pub(crate) trait Receive: Send + Sync {
-    /// Takes a frame that is neither ping nor pong.
+    /// Handles a frame other than a ping or a pong.
     fn receive(&self, frame: Frame) -> Result<(), Violation>;
 }
 
-/// The part of a connection that outlives no one: queue, window and what is known of the peer.
+/// The state of a connection apart from its socket: the send queue, the window and the peer's liveness.
 pub(crate) struct Connection {
     pub env: Env,
     pub lane: Lane,
     pub window: Window,
     timing: Timing,
     queue: Queue,
-    heard_us: AtomicU64,
+    last_received_us: AtomicU64,
     /// Zero until the first pong.
     round_trip_us: AtomicU64,
-    /// `None` if the peer needs a ping at every beat.
+    /// `None` if the peer needs a ping in every heartbeat interval.
     idling: Option<Idling>,
-    /// Whether a part of a frame has arrived.
+    /// Whether a frame has been partly received.
     is_receiving: AtomicBool,
 }
 
 impl Connection {
-    pub fn new(env: Env, lane: Lane, timing: Timing, idling: Option<Idling>) -> Self {
+    pub(crate) fn new(env: Env, lane: Lane, timing: Timing, idling: Option<Idling>) -> Self {
         let connection = Self {
             env,
             lane,
             window: Window::new(lane),
             timing,
             queue: Queue::default(),
-            heard_us: AtomicU64::new(0),
+            last_received_us: AtomicU64::new(0),
             round_trip_us: AtomicU64::new(0),
             idling,
             is_receiving: AtomicBool::new(false),
         };
-        connection.heard();
+        connection.record_activity();
         connection
     }
 
-    /// Works until the connection ends. Once `finish` is over, nothing more is read, what is in flight is answered,
-    /// and it ends.
-    pub async fn run(
+    /// Drives the connection until it closes. Once `finish` completes, it stops reading, replies to the requests in
+    /// flight, and closes.
+    pub(crate) async fn run(
         &self,
         stream: Stream,
         receiver: &impl Receive,
         stop: &CancellationToken,
         finish: impl Future<Output = ()>,
-    ) -> Ending {
+    ) -> CloseReason {
         let (reader, writer) = tokio::io::split(stream);
-        let ending = tokio::select! {
+        let close_reason = tokio::select! {
             biased;
-            () = stop.cancelled() => Ending::Stopped,
-            ending = self.read_until(reader, receiver, finish) => ending,
-            ending = self.write(writer) => ending,
-            ending = self.watch() => ending,
+            () = stop.cancelled() => CloseReason::Stopped,
+            close_reason = self.read_until(reader, receiver, finish) => close_reason,
+            close_reason = self.write(writer) => close_reason,
+            close_reason = self.watch() => close_reason,
         };
         self.window.close();
         self.queue.close();
-        ending
+        close_reason
     }
 
-    /// Queues a frame. What it `holds` is given back when the frame is on its way. On a connection that is over, the frame is gone.
-    pub fn send(&self, frame: Frame, holds: Option<Turn>) {
-        self.queue.push(|waiting| waiting.frames.push_back((frame, holds)));
-        self.note_request(Side::Dialer);
+    /// Queues a frame, or discards it if the connection has closed. `permit` is released when the frame leaves the
+    /// queue.
+    pub(crate) fn send(&self, frame: Frame, permit: Option<ServingPermit>) {
+        self.queue.push(|waiting| waiting.frames.push_back((frame, permit)));
+        self.signal_request(Side::Dialer);
     }
 
-    /// Time since the peer was heard.
+    /// The time since data was last received from the peer.
     pub(crate) fn silence(&self) -> Duration {
-        Duration::from_micros(self.now_us().saturating_sub(self.heard_us.load(Ordering::Relaxed)))
+        Duration::from_micros(
+            self.now_us()
+                .saturating_sub(self.last_received_us.load(Ordering::Relaxed)),
+        )
     }
 
-    /// An estimate of the round trip time, once there is one.
-    pub fn round_trip(&self) -> Option<Duration> {
+    /// The estimated round-trip time, or `None` before the first pong.
+    pub(crate) fn round_trip(&self) -> Option<Duration> {
         match self.round_trip_us.load(Ordering::Relaxed) {
             0 => None,
             estimate => Some(Duration::from_micros(estimate)),
@@ -126,24 +130,24 @@ impl Connection {
         reader: ReadHalf<Stream>,
         receiver: &impl Receive,
         finish: impl Future<Output = ()>,
-    ) -> Ending {
+    ) -> CloseReason {
         tokio::select! {
             biased;
             () = finish => {
                 self.window.empty().await;
                 self.queue.finish();
-                // The writer ends the connection once it has written what is queued.
+                // The writer closes the connection once it has drained the queue.
                 std::future::pending().await
             }
-            Err(ending) = self.read(reader, receiver) => ending,
+            Err(close_reason) = self.read(reader, receiver) => close_reason,
         }
     }
 
-    async fn read(&self, mut reader: ReadHalf<Stream>, receiver: &impl Receive) -> Result<(), Ending> {
+    async fn read(&self, mut reader: ReadHalf<Stream>, receiver: &impl Receive) -> Result<(), CloseReason> {
         loop {
             match self.read_frame(&mut reader).await? {
                 Frame::Ping { number } => self.queue.push(|waiting| waiting.pong = Some(number)),
-                Frame::Pong { number } => self.measured(number),
+                Frame::Pong { number } => self.record_pong(number),
                 frame @ (Frame::Request { .. }
                 | Frame::Reply { .. }
                 | Frame::TooLarge { .. }
@@ -154,51 +158,56 @@ impl Connection {
         }
     }
 
-    async fn read_frame(&self, reader: &mut ReadHalf<Stream>) -> Result<Frame, Ending> {
+    async fn read_frame(&self, reader: &mut ReadHalf<Stream>) -> Result<Frame, CloseReason> {
         let mut header = [0; HEADER_BYTES];
         self.fill(reader, &mut header.as_mut_slice()).await?;
         let header = Header::decode(&header, self.lane)?;
         let mut payload = BytesMut::with_capacity(header.payload_bytes()).limit(header.payload_bytes());
         if header.payload_bytes() > 0 {
             self.is_receiving.store(true, Ordering::Relaxed);
-            self.note_request(Side::Listener);
+            self.signal_request(Side::Listener);
             self.fill(reader, &mut payload).await?;
             self.is_receiving.store(false, Ordering::Relaxed);
         }
         Ok(header.complete(payload.into_inner().freeze())?)
     }
 
-    /// Reads until the buffer is full, straight into it.
-    async fn fill(&self, reader: &mut ReadHalf<Stream>, buffer: &mut impl BufMut) -> Result<(), Ending> {
+    /// Reads directly into `buffer` until it is full.
+    async fn fill(&self, reader: &mut ReadHalf<Stream>, buffer: &mut impl BufMut) -> Result<(), CloseReason> {
         while buffer.has_remaining_mut() {
             match reader.read_buf(buffer).await {
-                Ok(0) => return Err(Ending::Closed),
-                Ok(_) => self.heard(),
-                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Err(Ending::Closed),
-                Err(error) => return Err(Ending::Io(error)),
+                Ok(0) => return Err(CloseReason::Closed),
+                Ok(_) => self.record_activity(),
+                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Err(CloseReason::Closed),
+                Err(error) => return Err(CloseReason::Io(error)),
             }
         }
         Ok(())
     }
 
-    async fn write(&self, mut writer: WriteHalf<Stream>) -> Ending {
+    async fn write(&self, mut writer: WriteHalf<Stream>) -> CloseReason {
         loop {
             let written = match self.queue.next().await {
                 Some(batch) => write_batch(&mut writer, batch).await,
-                None => return writer.shutdown().await.map_or_else(Ending::Io, |()| Ending::Stopped),
+                None => {
+                    return writer
+                        .shutdown()
+                        .await
+                        .map_or_else(CloseReason::Io, |()| CloseReason::Stopped);
+                }
             };
             if let Err(error) = written {
-                return Ending::Io(error);
+                return CloseReason::Io(error);
             }
         }
     }
 
-    fn heard(&self) {
-        self.heard_us.store(self.now_us(), Ordering::Relaxed);
+    fn record_activity(&self) {
+        self.last_received_us.store(self.now_us(), Ordering::Relaxed);
     }
 
-    /// A pong came back: its number is the time at which the ping was queued.
-    fn measured(&self, number: u64) {
+    /// Updates the round-trip estimate from a pong, whose number is the time at which the ping was queued.
+    fn record_pong(&self, number: u64) {
         let sample = self.now_us().saturating_sub(number).max(1);
         let estimate = match self.round_trip_us.load(Ordering::Relaxed) {
             0 => sample,

@@ -1,4 +1,4 @@
-//! Keeps the connections to one peer: dials, uses, dials again.
+//! Maintains the outgoing connections to one peer, and reconnects with backoff.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,42 +6,42 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 
 use crate::Lane;
-use crate::asking::Asking;
+use crate::calling::Calling;
 use crate::connection::{IDLE_INTERVAL, Side};
 use crate::handshake::{self, HandshakeError, Stream};
 use crate::mesh::Shared;
-use crate::roster::{News, Peer};
+use crate::roster::{FailureLog, Peer};
 
-/// After this many failed dials in a row, a node of a large cluster dials on demand.
+/// After this many consecutive failed dials, a node of a large cluster dials on demand.
 const PROMPT_DIALS: u32 = 8;
 
-/// Keeps the connection of one lane until the peer is removed or the node closes.
+/// Maintains the connection of one lane until the peer is removed or the node shuts down.
 pub(crate) async fn keep_connected(shared: Arc<Shared>, peer: Arc<Peer>, lane: Lane) {
     let mut arrivals = peer.arrivals.subscribe();
-    let (mut attempt, mut turn, mut others, mut failures) = (0, 0, 0, 0);
+    let (mut attempt, mut address_index, mut wrong_nodes, mut failures) = (0, 0, 0, 0);
     loop {
         arrivals.mark_unchanged();
-        let Some(address) = peer.address(turn) else {
-            peer.has_no_address(lane);
+        let Some(address) = peer.address(address_index) else {
+            peer.set_no_address(lane);
             shared.roster.changed();
             tokio::select! {
                 biased;
-                () = dismissed(&shared, &peer) => return,
+                () = cancelled(&shared, &peer) => return,
                 _ = arrivals.changed() => continue,
             }
         };
         let dialed = tokio::select! {
             biased;
-            () = dismissed(&shared, &peer) => return,
+            () = cancelled(&shared, &peer) => return,
             dialed = dial(&shared, &peer, &address, lane) => dialed,
         };
         match dialed {
             Ok(stream) => {
-                (others, failures) = (0, 0);
-                let began = shared.env.clock.monotonic();
+                (wrong_nodes, failures) = (0, 0);
+                let started_at = shared.env.clock.monotonic();
                 use_connection(&shared, &peer, &address, lane, stream).await;
-                // One that did not last is not much better than one that was not established.
-                let lasted = shared.env.clock.monotonic() - began;
+                // A short-lived connection does not reset the backoff.
+                let lasted = shared.env.clock.monotonic() - started_at;
                 attempt = if lasted.as_millis() < shared.timing.reconnect_max_ms.into() {
                     attempt
                 } else {
@@ -49,29 +49,29 @@ pub(crate) async fn keep_connected(shared: Arc<Shared>, peer: Arc<Peer>, lane: L
                 };
             }
             Err(failure) => {
-                let is_elsewhere = matches!(failure, HandshakeError::WrongKey(_));
-                others = if is_elsewhere { others + 1 } else { 0 };
-                if is_elsewhere && lane == Lane::Control {
+                let is_wrong_node = matches!(failure, HandshakeError::WrongKey(_));
+                wrong_nodes = if is_wrong_node { wrong_nodes + 1 } else { 0 };
+                if is_wrong_node && lane == Lane::Control {
                     let proving = prove_cluster(Arc::clone(&shared), address.clone());
                     shared.env.spawner.spawn("prove", Box::pin(proving));
                 }
-                note_failure(&peer, &address, lane, failure);
-                turn += 1;
+                log_failure(&peer, &address, lane, failure);
+                address_index += 1;
                 failures += 1;
             }
         }
         shared.roster.changed();
-        // Where other nodes answer at every address, the peer is not there any more. If it runs, it dials this node or tells where
-        // it is, which ends the pause.
-        let pause = match others / peer.address_count() {
+        // If other nodes respond at all of the peer's addresses, the peer has moved. If it is running, it will dial
+        // this node or announce its new address, and either interrupts the backoff.
+        let pause = match wrong_nodes / peer.address_count() {
             0 => shared.timing.pause(attempt, shared.env.random_u64()),
-            rounds => shared.timing.pause_elsewhere(rounds),
+            rounds => shared.timing.wrong_node_backoff(rounds),
         };
         attempt += 1;
         tokio::select! {
             biased;
-            () = dismissed(&shared, &peer) => return,
-            // A peer that reaches us can most likely be reached. The sender lives as long as the peer.
+            () = cancelled(&shared, &peer) => return,
+            // A peer that can reach this node is probably reachable too. The sender lives as long as the peer.
             _ = arrivals.changed() => failures = 0,
             () = back_off(&shared, &peer, lane, pause, failures) => {}
         }
@@ -87,8 +87,8 @@ async fn back_off(shared: &Shared, peer: &Peer, lane: Lane, pause: Duration, fai
     }
 }
 
-/// No further connection is wanted.
-async fn dismissed(shared: &Shared, peer: &Peer) {
+/// Completes when the peer is removed or the node starts to shut down.
+async fn cancelled(shared: &Shared, peer: &Peer) {
     tokio::select! {
         biased;
         () = shared.finish.cancelled() => {}
@@ -127,24 +127,24 @@ async fn prove_cluster(shared: Arc<Shared>, address: String) {
 async fn use_connection(shared: &Shared, peer: &Peer, address: &str, lane: Lane, stream: Stream) {
     let version = handshake::version(&stream);
     let connection = shared.connection(lane, version, Side::Dialer);
-    let asking = Arc::new(Asking::new(connection, version));
-    peer.connected(lane, Arc::clone(&asking));
+    let calling = Arc::new(Calling::new(connection, version));
+    peer.connected(lane, Arc::clone(&calling));
     shared.roster.changed();
     tracing::info!(peer = %peer.id, address, ?lane, version, "connected");
-    // A node that closes gives up its own calls at the very end, when nothing it still answers can need them.
-    let ending = asking
+    // During shutdown, outgoing calls are abandoned last, because the requests still being served may depend on them.
+    let close_reason = calling
         .connection
-        .run(stream, &*asking, &peer.stop, std::future::pending())
+        .run(stream, &*calling, &peer.stop, std::future::pending())
         .await;
     peer.lost(lane);
-    asking.close();
-    tracing::info!(peer = %peer.id, ?lane, %ending, "connection closed");
+    calling.close();
+    tracing::info!(peer = %peer.id, ?lane, ending = %close_reason, "connection closed");
 }
 
-fn note_failure(peer: &Peer, address: &str, lane: Lane, failure: HandshakeError) {
+fn log_failure(peer: &Peer, address: &str, lane: Lane, failure: HandshakeError) {
     let text = failure.to_string();
     match peer.failed(lane, address, failure) {
-        News::New => tracing::warn!(peer = %peer.id, address, ?lane, reason = text, "cannot connect"),
-        News::Old => tracing::debug!(peer = %peer.id, ?lane, reason = text, "still cannot connect"),
+        FailureLog::Warn => tracing::warn!(peer = %peer.id, address, ?lane, reason = text, "cannot connect"),
+        FailureLog::Debug => tracing::debug!(peer = %peer.id, ?lane, reason = text, "still cannot connect"),
     }
 }

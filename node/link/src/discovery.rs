@@ -32,7 +32,7 @@ impl Endpoint {
 
     /// Authenticates the caller, and sends it the announcement that `announce` returns for its key.
     pub async fn serve(&self, socket: TcpStream, announce: impl FnOnce(PeerId) -> Bytes) -> Result<(), HandshakeError> {
-        match self.0.answer_discovery(socket).await? {
+        match self.0.accept_discovery(socket).await? {
             Some((caller, stream)) => Ok(reply(stream, &announce(caller)).await?),
             None => Ok(()),
         }

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use trellis_env::Env;
 
-/// The most peers that a node of a small cluster has.
+/// The maximum number of peers in a small cluster.
 const SMALL_PEERS_MAX: usize = 10;
-/// The random peers that a node of a large cluster contacts in one round of gossip.
+/// The number of random peers that a node of a large cluster contacts in one round of gossip.
 const GOSSIP_PEERS: usize = 3;
 
 /// Whether a node with this many peers is in a large cluster.

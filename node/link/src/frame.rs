@@ -1,7 +1,8 @@
-//! Frames: what follows the handshake on a connection.
+//! The framing of all traffic after the handshake.
 //!
-//! A frame is a header of [`HEADER_BYTES`] (kind, number, length of the head, length of the body; little endian), the head
-//! and the body. A request's number is chosen by the side that asks and comes back with the answer, in any order.
+//! A frame consists of a header of [`HEADER_BYTES`] (kind, number, head length and body length; little-endian), the
+//! message's head and its body. The caller chooses a request's number, and the reply repeats it, so replies can arrive
+//! in any order.
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
@@ -12,29 +13,43 @@ use crate::{Lane, Message};
 
 pub const HEADER_BYTES: usize = 1 + 8 + 4 + 4;
 
-/// Parts up to this size are copied into the buffer that frames are gathered in; greater ones are sent from where they lie.
+/// A head or body up to this size is copied into the batch's buffer. A larger one is sent without copying.
 const GATHERED_PART_MAX_BYTES: usize = 4 * 1024;
-/// Most frames fit into so much, so that the buffer need not grow for each of their parts.
-const FRAME_ROOM_BYTES: usize = 1024;
+/// The capacity reserved for each frame. Most frames fit, so the buffer need not grow for each of their parts.
+const FRAME_RESERVE_BYTES: usize = 1024;
 
 /// One frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Frame {
-    /// A request.
-    Request { number: u64, message: Message },
-    /// The answer to a request.
-    Reply { number: u64, message: Message },
-    /// The answer to a request is over the lane's limit.
-    TooLarge { number: u64, bytes: u64 },
-    /// No answer to a request will come.
-    Failed { number: u64 },
-    /// The other side lives; it should return the number.
-    Ping { number: u64 },
-    /// A ping's number.
-    Pong { number: u64 },
+    Request {
+        number: u64,
+        message: Message,
+    },
+    /// The reply to a request.
+    Reply {
+        number: u64,
+        message: Message,
+    },
+    /// The reply to a request exceeds the lane's size limit.
+    TooLarge {
+        number: u64,
+        bytes: u64,
+    },
+    /// The request failed, and will get no reply.
+    Failed {
+        number: u64,
+    },
+    /// A heartbeat. The receiver returns the number in a pong.
+    Ping {
+        number: u64,
+    },
+    /// The reply to a ping.
+    Pong {
+        number: u64,
+    },
 }
 
-/// The other side broke the protocol; the connection cannot go on.
+/// A protocol violation by the peer, which closes the connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Violation {
     #[error("a frame of unknown kind {0}")]
@@ -51,7 +66,7 @@ pub enum Violation {
     WrongDirection,
 }
 
-/// The first bytes of a frame, checked against the limits of its lane.
+/// A frame header that has been validated against the limits of its lane.
 #[derive(Debug, Clone, Copy)]
 pub struct Header {
     kind: u8,
@@ -84,12 +99,12 @@ impl Header {
         })
     }
 
-    /// How many bytes follow.
+    /// The size of the payload that follows the header.
     pub fn payload_bytes(&self) -> usize {
         self.head_bytes + self.body_bytes
     }
 
-    /// The frame, given the bytes that follow; they are split, not copied.
+    /// Builds the frame from its payload, without copying.
     pub fn complete(self, mut payload: Bytes) -> Result<Frame, Violation> {
         let Self {
             kind,
@@ -126,7 +141,7 @@ const FAILED: u8 = 4;
 const PING: u8 = 5;
 const PONG: u8 = 6;
 
-/// Encoded frames on their way to the socket.
+/// Encoded frames that are ready to be written to the socket.
 #[derive(Default)]
 pub struct Batch {
     chunks: VecDeque<Bytes>,
@@ -135,7 +150,7 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// Adds a frame at the end.
+    /// Appends a frame.
     pub fn push(&mut self, frame: Frame) {
         match frame {
             Frame::Request { number, message } => self.push_message(REQUEST, number, message),
@@ -151,13 +166,13 @@ impl Batch {
         }
     }
 
-    /// Nothing can be added after this; everything is in the chunks.
+    /// Moves the buffered bytes into the chunks. No frame may be added afterwards.
     pub fn seal(mut self) -> Self {
         self.end_gathered();
         self
     }
 
-    /// Bytes that are left to write.
+    /// The number of bytes that remain to be written.
     pub fn len(&self) -> usize {
         self.bytes
     }
@@ -169,8 +184,8 @@ impl Batch {
     }
 
     fn push_header(&mut self, kind: u8, number: u64, head_bytes: usize, body_bytes: usize) {
-        let length = |bytes| u32::try_from(bytes).expect("messages over the lane's limit were refused before");
-        self.gathered.reserve(FRAME_ROOM_BYTES);
+        let length = |bytes| u32::try_from(bytes).expect("the message size has been checked");
+        self.gathered.reserve(FRAME_RESERVE_BYTES);
         self.gathered.put_u8(kind);
         self.gathered.put_u64_le(number);
         self.gathered.put_u32_le(length(head_bytes));
@@ -231,9 +246,9 @@ mod tests {
     use proptest::prelude::{prop_assert_eq, proptest};
 
     use trellis_env::choices::Choices;
-    use trellis_strategies::made;
+    use trellis_strategies::from_choices;
 
-    /// Long ones are sent from where they lie.
+    /// Generates parts both below and above the size at which they are sent without copying.
     fn message(choices: &mut Choices) -> Message {
         let part = |(byte, length): (u8, u16)| Bytes::from(vec![byte; usize::from(length) / 8]);
         Message {
@@ -282,8 +297,8 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_encoded_is_what_is_decoded_however_it_is_cut(
-            frames in made(|choices| choices.some(frame)),
+        fn frames_round_trip_for_any_write_size(
+            frames in from_choices(|choices| choices.some(frame)),
             step in 1..10_000_usize,
         ) {
             let mut batch = encode(frames.clone());
@@ -300,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn a_great_body_is_sent_from_where_it_lies_and_small_frames_as_one_piece() {
+    fn large_body_is_not_copied_and_small_frames_share_a_chunk() {
         let body = Bytes::from(vec![3; 1 << 20]);
         let address = body.as_ptr();
         let request = Frame::Request {
@@ -323,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn what_breaks_the_protocol_is_named() {
+    fn invalid_frames_report_their_violation() {
         let header = |kind: u8, head: u32, body: u32| {
             let mut bytes = [0; HEADER_BYTES];
             bytes[0] = kind;

@@ -1,11 +1,12 @@
-//! How two nodes establish trust in a connection: TLS by their keys, then a hello from each side.
+//! Authentication of a connection: a TLS handshake with the nodes' keys, followed by a hello from each side.
 //!
-//! A hello names the protocol version, the lane, and the cluster (a hash both must share), and proves the cluster secret:
-//! an HMAC under that secret over what this one TLS session exports, so that a proof is worth nothing on any other
-//! connection, and over the sender's role, so that it cannot be sent back. The side that listens speaks first. When TLS
-//! fails there, the side that dialed has then sent nothing that is still unread, and learns the reason before the end.
+//! A hello contains the protocol version, the lane, the cluster hash, and a proof of the cluster secret. The proof is
+//! an HMAC under that secret. It covers keying material exported from the TLS session, so it cannot be replayed on
+//! another connection, and the sender's role, so it cannot be reflected. The listener sends its hello first. If the
+//! listener rejects the TLS handshake, it therefore has no unread data, and the dialer receives the alert before the
+//! connection closes.
 //!
-//! Both sides judge the other's hello, so both can say in their own log why they part.
+//! Each side verifies the other's hello, so both can log the reason for a failure.
 
 use std::io;
 use std::sync::Arc;
@@ -17,13 +18,13 @@ use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 use crate::identity::ClusterSecret;
-use crate::tls::{self, AnotherKey, Credentials};
+use crate::tls::{self, Credentials, UnexpectedKey};
 use crate::{Lane, PeerId};
 
-/// The version of the hello. Nodes whose hellos differ refuse each other; what they speak afterwards is agreed on by TLS.
+/// The version of the hello, which must be equal on both sides. The version of later messages is negotiated by ALPN.
 pub(crate) const PROTOCOL_VERSION: u16 = 7;
 
-/// Ciphertext bytes read from the socket at once; TLS itself asks for a quarter of a record at a time.
+/// The size of the socket's read buffer. Without it, TLS would read a quarter of a record at a time.
 const READ_AHEAD_BYTES: usize = 64 * 1024;
 
 /// The cluster hash in the hellos of a node that has no cluster.
@@ -34,56 +35,56 @@ const EXPORTER_LABEL: &[u8] = b"EXPORTER trellis link";
 const PROOF_BYTES: usize = 32;
 const HELLO_BYTES: usize = MAGIC.len() + 2 + 1 + 32 + PROOF_BYTES;
 
-/// A connection on which both sides are who they should be.
+/// A TLS connection between two nodes.
 pub(crate) type Stream = TlsStream<BufReader<TcpStream>>;
 
-/// Why a connection to or from a peer was not established. Nothing but hellos was exchanged.
+/// The reason why a connection to or from a peer was not established. At most hellos were exchanged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HandshakeError {
-    /// No TCP connection, or it ended early.
+    /// The TCP connection failed or closed early.
     #[error("connection failed: {0}")]
     Io(String),
-    /// The handshake was not over in time.
+    /// The handshake did not finish in time.
     #[error("handshake timed out")]
     TimedOut,
-    /// The other side has another key than the peer at this address should have: this one, or one of another kind.
+    /// The other side's key is not that of the expected peer. Holds the presented key, if it is an ed25519 key.
     #[error("a different node responded at this address{}", .0.map(|key| format!(": {key:.16}")).unwrap_or_default())]
     WrongKey(Option<PeerId>),
-    /// The other side ended TLS: it does not take this node's key.
+    /// The other side aborted the TLS handshake because it rejected a key.
     #[error("the peer expects a different node at this address: {0}")]
     Refused(String),
-    /// The other side does not speak TLS as we do.
+    /// The other side does not use a compatible TLS configuration.
     #[error("TLS failed: {0}; use the port for peer connections, not the S3 port")]
     Tls(String),
-    /// The other side is no node of ours, or of a version that shares nothing with this one.
+    /// The other side is not a Trellis node, or its version uses an unknown hello.
     #[error("the peer sent an invalid handshake message")]
     Malformed,
-    /// The other side runs another version.
+    /// The other side uses a different protocol version.
     #[error("protocol version differs: ours is {ours}, theirs {theirs}; run the same Trellis version on all nodes")]
     VersionDiffers {
-        /// Ours.
+        /// This node's version.
         ours: u16,
-        /// Theirs.
+        /// The peer's version.
         theirs: u16,
     },
-    /// The other side does not know the cluster secret that this node has.
+    /// The other side has a different cluster secret.
     #[error("cluster secret differs; copy the file specified by cluster_secret_file from one node to the other")]
     SecretDiffers,
-    /// The other side began with another cluster layout.
+    /// The other side has a different initial layout.
     #[error(
         "cluster layout differs: our hash starts with {ours}, theirs with {theirs}; [initial_layout] must be \
          identical on all nodes, except for addresses"
     )]
     ClusterDiffers {
-        /// The first digits of our hash.
+        /// The first digits of this node's cluster hash.
         ours: String,
-        /// The first digits of theirs.
+        /// The first digits of the peer's cluster hash.
         theirs: String,
     },
 }
 
 impl HandshakeError {
-    /// Was the right node found, and do the two differ in what all nodes of a cluster share? No other address mends that.
+    /// Whether the expected node responded, but differs in a cluster-wide setting. Trying another address cannot help.
     pub(crate) fn is_disagreement(&self) -> bool {
         match self {
             HandshakeError::VersionDiffers { .. }
@@ -99,19 +100,19 @@ impl HandshakeError {
     }
 }
 
-/// What all handshakes of a node have in common.
+/// The credentials and settings for all of a node's handshakes.
 pub(crate) struct Handshaker {
     pub credentials: Credentials,
     pub secret: ClusterSecret,
     pub cluster: [u8; 32],
 }
 
-/// Who dialed.
+/// The origin of an incoming connection.
 pub(crate) enum Caller {
     /// A node of the cluster.
     Peer(PeerId, Lane, Stream),
-    /// Somebody who has this key, and perhaps an invitation.
-    Stranger(PeerId, Stream),
+    /// A machine that wants to join. It has proved only its key; its invitation has not been checked yet.
+    Joiner(PeerId, Stream),
     /// A node that has proved the cluster secret and is looking for its cluster.
     Discoverer(Stream),
     /// A node of another cluster with the same secret, which expected one of its peers at this address.
@@ -125,24 +126,26 @@ enum Role {
 }
 
 impl Handshaker {
-    /// The dialing side's part.
-    pub async fn dial(&self, socket: TcpStream, peer: PeerId, lane: Lane) -> Result<Stream, HandshakeError> {
+    /// Performs the dialer's side of the handshake.
+    pub(crate) async fn dial(&self, socket: TcpStream, peer: PeerId, lane: Lane) -> Result<Stream, HandshakeError> {
         let connector = TlsConnector::from(Arc::new(self.credentials.dial(peer)));
-        let connecting = connector.connect_with(tls::server_name(), prepare(socket)?, |session| tls::widen(session));
+        let connecting = connector.connect_with(tls::server_name(), prepare(socket)?, |session| {
+            tls::enlarge_buffer(session)
+        });
         let mut stream = TlsStream::from(connecting.await?);
         let theirs = read_hello(&mut stream).await?;
         let binding = binding(&stream)?;
         self.send_hello(&mut stream, Role::Dials, lane, &binding).await?;
-        self.judge(&theirs, Role::Listens, &binding).map(|_| stream)
+        self.verify_hello(&theirs, Role::Listens, &binding).map(|_| stream)
     }
 
-    /// The listening side's part.
-    pub async fn answer(&self, socket: TcpStream) -> Result<Caller, HandshakeError> {
+    /// Performs the listener's side of the handshake.
+    pub(crate) async fn respond(&self, socket: TcpStream) -> Result<Caller, HandshakeError> {
         let (peer, mut stream) = self.accept(socket).await?;
-        if tls::joins(alpn(&stream)) {
-            return Ok(Caller::Stranger(peer, stream));
+        if tls::is_join(alpn(&stream)) {
+            return Ok(Caller::Joiner(peer, stream));
         }
-        if tls::discovers(alpn(&stream)) {
+        if tls::is_discovery(alpn(&stream)) {
             let (stream, cluster) = self.exchange_proofs(stream, Role::Listens, Role::Dials).await?;
             return Ok(match cluster == NO_CLUSTER || cluster == self.cluster {
                 true => Caller::Discoverer(stream),
@@ -150,25 +153,26 @@ impl Handshaker {
             });
         }
         let binding = binding(&stream)?;
-        // Which lane it will be is for the side that dials to say.
+        // The dialer chooses the lane, so the lane in this hello is ignored.
         self.send_hello(&mut stream, Role::Listens, Lane::Control, &binding)
             .await?;
         let theirs = read_hello(&mut stream).await?;
-        self.judge(&theirs, Role::Dials, &binding)
+        self.verify_hello(&theirs, Role::Dials, &binding)
             .map(|lane| Caller::Peer(peer, lane, stream))
     }
 
-    /// The dialing side's part of a discovery connection.
+    /// Performs the dialer's side of a discovery handshake.
     pub(crate) async fn dial_discovery(&self, socket: TcpStream) -> Result<Stream, HandshakeError> {
         let connector = TlsConnector::from(Arc::new(self.credentials.discover()));
         let stream = TlsStream::from(connector.connect(tls::server_name(), prepare(socket)?).await?);
         Ok(self.exchange_proofs(stream, Role::Dials, Role::Listens).await?.0)
     }
 
-    /// The listening side's part on a node that has no cluster yet, which closes all other kinds of connections.
-    pub(crate) async fn answer_discovery(&self, socket: TcpStream) -> Result<Option<(PeerId, Stream)>, HandshakeError> {
+    /// Performs the listener's side on a node that has no cluster yet. Returns `None` for anything but a discovery
+    /// connection.
+    pub(crate) async fn accept_discovery(&self, socket: TcpStream) -> Result<Option<(PeerId, Stream)>, HandshakeError> {
         let (peer, stream) = self.accept(socket).await?;
-        if !tls::discovers(alpn(&stream)) {
+        if !tls::is_discovery(alpn(&stream)) {
             return Ok(None);
         }
         let (stream, _) = self.exchange_proofs(stream, Role::Listens, Role::Dials).await?;
@@ -177,7 +181,7 @@ impl Handshaker {
 
     async fn accept(&self, socket: TcpStream) -> Result<(PeerId, Stream), HandshakeError> {
         let acceptor = TlsAcceptor::from(Arc::new(self.credentials.listen()));
-        let accepting = acceptor.accept_with(prepare(socket)?, |session| tls::widen(session));
+        let accepting = acceptor.accept_with(prepare(socket)?, |session| tls::enlarge_buffer(session));
         let stream = TlsStream::from(accepting.await?);
         let peer = tls::peer_of(stream.get_ref().1.peer_certificates()).ok_or(HandshakeError::WrongKey(None))?;
         Ok((peer, stream))
@@ -194,7 +198,7 @@ impl Handshaker {
         self.send_hello(&mut stream, ours, Lane::Control, &binding).await?;
         let hello = read_hello(&mut stream).await?;
         let claims = decode_claims(&hello).ok_or(HandshakeError::Malformed)?;
-        match self.judge(&hello, theirs, &binding) {
+        match self.verify_hello(&hello, theirs, &binding) {
             // The clusters are compared only after the proof has been verified.
             Ok(_) | Err(HandshakeError::ClusterDiffers { .. }) => Ok((stream, claims.cluster)),
             Err(error) => Err(error),
@@ -203,14 +207,16 @@ impl Handshaker {
 
     async fn send_hello(&self, stream: &mut Stream, role: Role, lane: Lane, binding: &[u8; 32]) -> io::Result<()> {
         let claims = encode_claims(lane, &self.cluster);
-        let proof = hmac::sign(&self.key(), &proven(role, binding, &claims));
+        let proof = hmac::sign(&self.key(), &proof_input(role, binding, &claims));
         let hello = [claims.as_slice(), proof.as_ref()].concat();
         stream.write_all(&hello).await?;
         stream.flush().await
     }
 
-    /// The order matters: another version may prove in another way, and only who knows the secret is told the rest.
-    fn judge(&self, hello: &[u8; HELLO_BYTES], role: Role, binding: &[u8; 32]) -> Result<Lane, HandshakeError> {
+    /// Verifies a hello and returns its lane. The version is checked first, because another version may compute the
+    /// proof differently. The cluster is compared last, so that a mismatch is reported only for a peer that knows the
+    /// secret.
+    fn verify_hello(&self, hello: &[u8; HELLO_BYTES], role: Role, binding: &[u8; 32]) -> Result<Lane, HandshakeError> {
         let (claims, proof) = hello.split_at(HELLO_BYTES - PROOF_BYTES);
         let Claims {
             magic,
@@ -228,7 +234,8 @@ impl Handshaker {
             });
         }
         // Compares in constant time.
-        hmac::verify(&self.key(), &proven(role, binding, claims), proof).map_err(|_| HandshakeError::SecretDiffers)?;
+        hmac::verify(&self.key(), &proof_input(role, binding, claims), proof)
+            .map_err(|_| HandshakeError::SecretDiffers)?;
         if cluster != self.cluster {
             let (ours, theirs) = (PeerId(self.cluster), PeerId(cluster));
             return Err(HandshakeError::ClusterDiffers {
@@ -288,7 +295,7 @@ pub fn decode_lane(byte: u8) -> Option<Lane> {
         .find(|lane| encode_lane(*lane) == byte)
 }
 
-fn proven(role: Role, binding: &[u8; 32], claims: &[u8]) -> Vec<u8> {
+fn proof_input(role: Role, binding: &[u8; 32], claims: &[u8]) -> Vec<u8> {
     let role: &[u8] = match role {
         Role::Dials => b"dials",
         Role::Listens => b"listens",
@@ -296,9 +303,9 @@ fn proven(role: Role, binding: &[u8; 32], claims: &[u8]) -> Vec<u8> {
     [role, binding, claims].concat()
 }
 
-/// The version that both ends of the connection speak.
+/// The negotiated link version of the connection.
 pub(crate) fn version(stream: &Stream) -> u16 {
-    tls::agreed(alpn(stream))
+    tls::negotiated_version(alpn(stream))
 }
 
 fn alpn(stream: &Stream) -> Option<&[u8]> {
@@ -314,7 +321,7 @@ async fn read_hello(stream: &mut Stream) -> io::Result<[u8; HELLO_BYTES]> {
     Ok(hello)
 }
 
-/// Bytes that the two ends of this TLS session share with nobody.
+/// The channel binding: secret bytes that only the two ends of this TLS session can derive.
 fn binding(stream: &Stream) -> Result<[u8; 32], HandshakeError> {
     let exported = match stream {
         TlsStream::Client(stream) => stream.get_ref().1.export_keying_material([0; 32], EXPORTER_LABEL, None),
@@ -333,18 +340,21 @@ impl From<io::Error> for HandshakeError {
         let tls = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
         match tls {
             Some(rustls::Error::InvalidCertificate(CertificateError::Other(OtherError(shown)))) => {
-                Self::WrongKey(shown.downcast_ref().map(|AnotherKey(key)| *key))
+                Self::WrongKey(shown.downcast_ref().map(|UnexpectedKey(key)| *key))
             }
             Some(rustls::Error::InvalidCertificate(_) | rustls::Error::NoCertificatesPresented) => Self::WrongKey(None),
-            Some(rustls::Error::AlertReceived(alert)) if is_of_key(*alert) => Self::Refused(format!("{alert:?}")),
+            Some(rustls::Error::AlertReceived(alert)) if is_key_rejection(*alert) => {
+                Self::Refused(format!("{alert:?}"))
+            }
             Some(other) => Self::Tls(other.to_string()),
             None => Self::Io(error.to_string()),
         }
     }
 }
 
-/// Does the other side end TLS with this for the key that it was shown? Everything else is no matter of who answers.
-fn is_of_key(alert: AlertDescription) -> bool {
+/// Whether the alert means that the other side rejected the presented key. Other alerts are unrelated to a node's
+/// identity.
+fn is_key_rejection(alert: AlertDescription) -> bool {
     matches!(
         alert,
         AlertDescription::AccessDenied
@@ -377,26 +387,26 @@ mod tests {
 
     fn hello(from: &Handshaker, role: Role, binding: &[u8; 32]) -> [u8; HELLO_BYTES] {
         let claims = encode_claims(Lane::Bulk, &from.cluster);
-        let proof = hmac::sign(&from.key(), &proven(role, binding, &claims));
+        let proof = hmac::sign(&from.key(), &proof_input(role, binding, &claims));
         [claims.as_slice(), proof.as_ref()].concat().try_into().unwrap()
     }
 
     proptest! {
         #[test]
-        fn what_is_claimed_is_read_as_it_was_said(
+        fn claims_round_trip(
             cluster in any::<[u8; 32]>(),
             lane in prop_oneof![Just(Lane::Control), Just(Lane::Bulk)],
             cut in 0..HELLO_BYTES - PROOF_BYTES,
         ) {
-            let said = encode_claims(lane, &cluster);
-            let read = decode_claims(&said).unwrap();
+            let encoded = encode_claims(lane, &cluster);
+            let read = decode_claims(&encoded).unwrap();
             prop_assert_eq!((read.magic, read.version, read.cluster), (MAGIC, PROTOCOL_VERSION, cluster));
             prop_assert_eq!(decode_lane(read.lane), Some(lane));
-            prop_assert!(decode_claims(&said[..cut]).is_none());
+            prop_assert!(decode_claims(&encoded[..cut]).is_none());
         }
 
         #[test]
-        fn a_key_is_read_as_it_was_shown(key in any::<[u8; 32]>(), cut in 0..44_usize) {
+        fn public_key_round_trips(key in any::<[u8; 32]>(), cut in 0..44_usize) {
             let shown = encode_key(PeerId(key));
             prop_assert_eq!(decode_key(&shown), Some(PeerId(key)));
             prop_assert_eq!(decode_key(&shown[..cut]), None);
@@ -404,13 +414,13 @@ mod tests {
     }
 
     #[test]
-    fn a_proof_holds_for_one_secret_one_session_and_one_role() {
+    fn proof_is_bound_to_secret_session_and_role() {
         let ours = handshaker(1, 1);
         assert_eq!(
-            ours.judge(&hello(&handshaker(1, 1), Role::Dials, &BINDING), Role::Dials, &BINDING),
+            ours.verify_hello(&hello(&handshaker(1, 1), Role::Dials, &BINDING), Role::Dials, &BINDING),
             Ok(Lane::Bulk)
         );
-        let refused = [
+        let rejected = [
             (hello(&handshaker(2, 1), Role::Dials, &BINDING), "another secret"),
             (hello(&handshaker(1, 1), Role::Dials, &[8; 32]), "another session"),
             (
@@ -418,9 +428,9 @@ mod tests {
                 "our own proof sent back",
             ),
         ];
-        for (hello, what) in refused {
+        for (hello, what) in rejected {
             assert_eq!(
-                ours.judge(&hello, Role::Dials, &BINDING),
+                ours.verify_hello(&hello, Role::Dials, &BINDING),
                 Err(HandshakeError::SecretDiffers),
                 "{what}"
             );
@@ -428,45 +438,48 @@ mod tests {
     }
 
     #[test]
-    fn no_byte_of_a_hello_can_be_changed() {
+    fn hello_with_any_modified_byte_is_rejected() {
         let ours = handshaker(1, 1);
         for position in 0..HELLO_BYTES {
             let mut hello = hello(&handshaker(1, 1), Role::Dials, &BINDING);
             hello[position] ^= 1;
-            assert!(ours.judge(&hello, Role::Dials, &BINDING).is_err(), "byte {position}");
+            assert!(
+                ours.verify_hello(&hello, Role::Dials, &BINDING).is_err(),
+                "byte {position}"
+            );
         }
     }
 
     #[test]
-    fn only_who_refuses_a_key_looks_for_another_node() {
-        let said = |alert| HandshakeError::from(io::Error::other(rustls::Error::AlertReceived(alert)));
+    fn only_certificate_alerts_count_as_key_rejection() {
+        let encoded = |alert| HandshakeError::from(io::Error::other(rustls::Error::AlertReceived(alert)));
         for error in [CertificateError::ApplicationVerificationFailure, other_key()] {
-            assert!(matches!(said(error.into()), HandshakeError::Refused(_)));
+            assert!(matches!(encoded(error.into()), HandshakeError::Refused(_)));
         }
         for alert in [AlertDescription::ProtocolVersion, AlertDescription::HandshakeFailure] {
-            assert!(matches!(said(alert), HandshakeError::Tls(_)));
+            assert!(matches!(encoded(alert), HandshakeError::Tls(_)));
         }
     }
 
     fn other_key() -> CertificateError {
-        CertificateError::Other(OtherError(Arc::new(AnotherKey(PeerId([1; 32])))))
+        CertificateError::Other(OtherError(Arc::new(UnexpectedKey(PeerId([1; 32])))))
     }
 
     #[test]
-    fn differences_are_named() {
+    fn cluster_and_version_mismatches_report_both_values() {
         let ours = handshaker(1, 1);
         let other_cluster = hello(&handshaker(1, 2), Role::Dials, &BINDING);
         let differs = HandshakeError::ClusterDiffers {
             ours: "01010101".into(),
             theirs: "02020202".into(),
         };
-        assert_eq!(ours.judge(&other_cluster, Role::Dials, &BINDING), Err(differs));
+        assert_eq!(ours.verify_hello(&other_cluster, Role::Dials, &BINDING), Err(differs));
         let mut other_version = hello(&handshaker(1, 1), Role::Dials, &BINDING);
         other_version[MAGIC.len()] = 9;
         let differs = HandshakeError::VersionDiffers {
             ours: PROTOCOL_VERSION,
             theirs: 9,
         };
-        assert_eq!(ours.judge(&other_version, Role::Dials, &BINDING), Err(differs));
+        assert_eq!(ours.verify_hello(&other_version, Role::Dials, &BINDING), Err(differs));
     }
 }

@@ -1,4 +1,4 @@
-//! Who a node is and which cluster it belongs to: the two secrets that a node keeps.
+//! A node's two secrets: the key pair that identifies it, and the secret of its cluster.
 
 use std::fmt::{self, Write as _};
 use std::path::Path;
@@ -10,26 +10,26 @@ use trellis_env::secret_file::{self, SecretFileError};
 
 use crate::PeerId;
 
-/// A node's ed25519 key pair. Its public half is the node's [`PeerId`].
+/// A node's ed25519 key pair. The public key is the node's [`PeerId`].
 #[derive(Clone)]
 pub struct Identity {
     peer: PeerId,
     pkcs8: Vec<u8>,
 }
 
-/// What every node of a cluster knows and nobody else does.
+/// The secret that all nodes of a cluster share, and that proves membership.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ClusterSecret([u8; 32]);
 
 impl Identity {
-    /// A new identity that no file knows.
+    /// Generates a new identity without persisting it.
     pub fn generate() -> Self {
         let document = Ed25519KeyPair::generate_pkcs8(&SystemRandom::new())
-            .expect("the operating system gives randomness once it has booted");
-        Self::from_pkcs8(document.as_ref()).expect("a key just made is well formed")
+            .expect("the operating system provides randomness after boot");
+        Self::from_pkcs8(document.as_ref()).expect("a generated key is well formed")
     }
 
-    /// The identity in the file at `path`, if there is one.
+    /// Loads the identity from `path`. Returns `None` if the file does not exist.
     pub fn load(path: &Path) -> Result<Option<Self>, SecretFileError> {
         let Some(pkcs8) = secret_file::read(path)? else {
             return Ok(None);
@@ -40,7 +40,7 @@ impl Identity {
             .ok_or_else(|| secret_file::malformed(path, "an ed25519 key in PKCS#8: restore the file from a backup"))
     }
 
-    /// The identity in the file at `path`; at a node's first start there is none, and one is made.
+    /// Loads the identity from `path`, or generates and persists one if the file does not exist.
     pub fn load_or_create(path: &Path) -> Result<Self, SecretFileError> {
         if let Some(identity) = Self::load(path)? {
             return Ok(identity);
@@ -50,7 +50,7 @@ impl Identity {
         Ok(identity)
     }
 
-    /// The public half.
+    /// The public key.
     pub fn peer_id(&self) -> PeerId {
         self.peer
     }
@@ -76,17 +76,17 @@ impl fmt::Debug for Identity {
 }
 
 impl ClusterSecret {
-    /// A secret made of 32 random bytes.
+    /// Creates a secret from 32 random bytes.
     pub fn new(bytes: [u8; 32]) -> Self {
         Self(bytes)
     }
 
-    /// The secret that is written as 64 hexadecimal digits.
+    /// Parses 64 hexadecimal digits, ignoring surrounding whitespace.
     pub fn parse(text: &str) -> Option<Self> {
-        digits(text.trim()).map(Self)
+        parse_hex(text.trim()).map(Self)
     }
 
-    /// The secret in the file at `path`, if there is one: 64 hexadecimal digits.
+    /// Loads a secret of 64 hexadecimal digits from `path`. Returns `None` if the file does not exist.
     pub fn load(path: &Path) -> Result<Option<Self>, SecretFileError> {
         let Some(text) = secret_file::read_text(path)? else {
             return Ok(None);
@@ -118,7 +118,7 @@ impl fmt::Debug for ClusterSecret {
     }
 }
 
-/// A text that is not 64 hexadecimal digits.
+/// The error for a node ID that is not 64 hexadecimal digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a node ID must have 64 hexadecimal digits")]
 pub struct NotAPeerId;
@@ -127,15 +127,15 @@ impl FromStr for PeerId {
     type Err = NotAPeerId;
 
     fn from_str(text: &str) -> Result<Self, NotAPeerId> {
-        digits(text).map(Self).ok_or(NotAPeerId)
+        parse_hex(text).map(Self).ok_or(NotAPeerId)
     }
 }
 
 impl fmt::Display for PeerId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // With a precision, only the first digits, as `{peer:.8}` in logs.
+        // A precision truncates the ID, as in `{peer:.8}` in logs.
         let text = self.0.iter().fold(String::with_capacity(64), |mut text, byte| {
-            write!(text, "{byte:02x}").expect("a string takes what is written");
+            write!(text, "{byte:02x}").expect("writing to a string cannot fail");
             text
         });
         f.pad(&text)
@@ -148,7 +148,7 @@ impl fmt::Debug for PeerId {
     }
 }
 
-fn digits(text: &str) -> Option<[u8; 32]> {
+fn parse_hex(text: &str) -> Option<[u8; 32]> {
     let text = text.as_bytes();
     let nibble = |byte: u8| char::from(byte).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
     let mut bytes = [0; 32];
@@ -171,9 +171,9 @@ mod tests {
     use proptest::sample::Index;
 
     #[test]
-    fn an_identity_is_made_once_and_for_its_owner_alone() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("node-key");
+    fn identity_is_created_once_with_owner_only_permissions() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("node-key");
         assert!(Identity::load(&path).unwrap().is_none());
         let made = Identity::load_or_create(&path).unwrap();
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
@@ -182,19 +182,19 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_no_key_is_refused_and_not_overwritten() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("node-key");
+    fn malformed_key_file_is_rejected_and_not_overwritten() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("node-key");
         secret_file::write(&path, b"0").unwrap();
-        let refused = Identity::load_or_create(&path);
-        assert!(matches!(refused, Err(SecretFileError::Malformed { .. })));
+        let rejected = Identity::load_or_create(&path);
+        assert!(matches!(rejected, Err(SecretFileError::Malformed { .. })));
         assert_eq!(fs::read(&path).unwrap(), b"0");
     }
 
     #[test]
-    fn a_cluster_secret_is_64_digits_and_perhaps_a_line_end() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("secret");
+    fn secret_file_needs_64_digits_with_optional_newline() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("secret");
         assert_eq!(ClusterSecret::load(&path).unwrap(), None);
         secret_file::write(&path, format!("{}\n", "aB".repeat(32)).as_bytes()).unwrap();
         assert_eq!(
@@ -218,7 +218,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn digits_of_a_secret_and_of_a_peer_are_read_as_written(bytes in any::<[u8; 32]>(), cut in 0..64_usize) {
+        fn secret_and_peer_id_round_trip_as_hex(bytes in any::<[u8; 32]>(), cut in 0..64_usize) {
             let peer = PeerId(bytes).to_string();
             prop_assert_eq!(peer.parse::<PeerId>().ok(), Some(PeerId(bytes)));
             prop_assert!(peer[..cut].parse::<PeerId>().is_err() && ClusterSecret::parse(&peer[..cut]).is_none());
@@ -229,7 +229,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_key_is_read_as_it_was_written_and_no_byte_of_it_can_be_changed(at in any::<Index>(), by in 1_u8..) {
+        fn key_pair_round_trips_and_any_modified_byte_is_rejected(at in any::<Index>(), by in 1_u8..) {
             let made = Identity::generate();
             let read = Identity::from_pkcs8(made.pkcs8()).map(|read| read.peer_id());
             prop_assert_eq!(read, Some(made.peer_id()));
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_id_reads_back_what_it_prints() {
+    fn peer_id_round_trips_and_can_be_abbreviated() {
         let peer = Identity::generate().peer_id();
         assert_eq!(peer.to_string().parse(), Ok(peer));
         assert_eq!(format!("{:.8}", PeerId([0x5a; 32])), "5a5a5a5a");

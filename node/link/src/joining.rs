@@ -1,7 +1,8 @@
-//! A machine that is to become a node: it has an invitation and does not know the cluster's secret yet.
+//! The transport for join requests, which come from machines that have an invitation but not yet the cluster secret.
 //!
-//! It dials the port of the links, where it expects the key that its invitation names, says by ALPN what it wants, asks once
-//! and is answered once. Lengths come first, as four bytes, little endian.
+//! The machine dials the peer port, expects the key that its invitation specifies, and selects the join protocol by
+//! ALPN. It sends one request and receives one reply. Each message is prefixed with its length, as four little-endian
+//! bytes.
 
 use std::io;
 use std::sync::Arc;
@@ -19,11 +20,11 @@ use crate::tls::{self, Credentials};
 
 const MESSAGE_MAX_BYTES: usize = 64 << 10;
 
-/// Answers machines that want to join.
+/// Handles join requests.
 pub trait Host: Send + Sync + 'static {
-    /// The answer to what the machine with this key asks, and why it may not join, if so. It proved that it has the key, and
-    /// nothing else.
-    fn receive(&self, guest: PeerId, asked: Bytes) -> Boxed<'_, (Bytes, Option<String>)>;
+    /// Returns the reply to a join request and, if the request is rejected, the reason. The caller has proved only that
+    /// it owns the key `guest`.
+    fn receive(&self, guest: PeerId, request: Bytes) -> Boxed<'_, (Bytes, Option<String>)>;
 
     /// The reply to a node that has proved the cluster secret and is looking for its cluster, if there is one.
     fn announcement(&self) -> Option<Bytes> {
@@ -31,21 +32,26 @@ pub trait Host: Send + Sync + 'static {
     }
 }
 
-/// The side that is asked.
-pub(crate) async fn answer(host: &dyn Host, guest: PeerId, mut stream: Stream) -> io::Result<()> {
-    let asked = read(&mut stream).await?;
-    let (answer, refusal) = host.receive(guest, asked).await;
-    write(&mut stream, &answer).await?;
+/// Serves one join request. A rejection is sent to the caller, and also returned as an error.
+pub(crate) async fn respond(host: &dyn Host, guest: PeerId, mut stream: Stream) -> io::Result<()> {
+    let request = read(&mut stream).await?;
+    let (reply, rejection) = host.receive(guest, request).await;
+    write(&mut stream, &reply).await?;
     stream.shutdown().await?;
-    refusal.map_or(Ok(()), |why| Err(io::Error::other(why)))
+    rejection.map_or(Ok(()), |why| Err(io::Error::other(why)))
 }
 
-/// Asks the node with this key at this address.
-pub async fn ask(identity: &Identity, host: PeerId, address: &str, asked: &[u8]) -> Result<Bytes, HandshakeError> {
+/// Sends a join request to the node with the key `host` at `address`, and returns the reply.
+pub async fn send_request(
+    identity: &Identity,
+    host: PeerId,
+    address: &str,
+    request: &[u8],
+) -> Result<Bytes, HandshakeError> {
     let connector = TlsConnector::from(Arc::new(Credentials::new(identity).join(host)));
     let socket = BufReader::new(TcpStream::connect(address).await?);
     let mut stream = TlsStream::from(connector.connect(tls::server_name(), socket).await?);
-    write(&mut stream, asked).await?;
+    write(&mut stream, request).await?;
     Ok(read(&mut stream).await?)
 }
 

@@ -1,18 +1,18 @@
-//! How nodes talk to each other.
+//! Authenticated request-reply transport between nodes.
 //!
-//! [`Network`] and [`Service`] are what the rest of a node sees: it asks peers and answers them. [`Mesh`] is the real thing,
-//! [`crate::simulated`] its twin under a seed.
+//! The rest of a node sends requests through [`Network`] and serves them through [`Service`]. [`Mesh`] implements the
+//! network over TLS, and [`simulated`] implements it deterministically from a seed.
 //!
-//! In a mesh every node keeps two TLS connections to every peer, one per [`Lane`], and sends its own requests over the
-//! connections it dialed; the connections that peers dialed carry their requests. So no two nodes need to agree on
-//! which of two crossing connections survives, and a firewall that lets one direction through harms the other alone.
+//! In a mesh, every node keeps two connections to every peer, one per [`Lane`]. A node sends requests only over the
+//! connections that it dialed. Two nodes therefore never need to agree on which of two simultaneous connections to
+//! keep, and a firewall that blocks one direction does not affect the other.
 //!
-//! From the outside in: `listening` and `dialing` make connections, `handshake` (with `tls` and `identity`) makes sure who
-//! is at the other end, `connection` moves `frame`s within `limits`, `asking` and `serving` are its two roles.
+//! `listening` and `dialing` open connections, and `handshake` authenticates them with `tls` and `identity`.
+//! `connection` transfers frames within `limits`; `calling` and `serving` are its two sides.
 //!
 //! This crate is internal: its interface can change in any release. Other programs use `trellis-node`.
 
-mod asking;
+mod calling;
 mod connection;
 mod dialing;
 pub mod discovery;
@@ -46,61 +46,61 @@ pub use identity::{ClusterSecret, Identity, NotAPeerId};
 pub use joining::Host;
 pub use limits::Timing;
 pub use mesh::{Mesh, MeshConfig};
-pub use roster::{LaneState, LaneStatus, PeerStatus, Taken};
+pub use roster::{AddressConflict, LaneState, LaneStatus, PeerStatus};
 
 use trellis_env::Boxed;
 
-/// The newest version of the messages between nodes.
+/// The newest link version, which determines the messages that nodes can exchange.
 pub const VERSION: u16 = 16;
-/// Since this version, nodes tell each other how they are.
+/// The first link version in which nodes report their health to each other.
 pub const SINCE_CONDITION: u16 = 8;
-/// Since this version, they ask for parts of blocks.
+/// The first link version with range reads of blocks.
 pub const SINCE_PARTS_OF_BLOCKS: u16 = 9;
-/// Since this version, they ask each other how much buckets hold.
+/// The first link version with queries for bucket usage.
 pub const SINCE_USAGE: u16 = 10;
-/// Since this version, they ask each other for older events.
+/// The first link version in which nodes query each other for older pending events.
 pub const SINCE_EVENTS: u16 = 11;
-/// Since this version, they send only what listings show of objects.
+/// The first link version in which listings transfer only summaries of objects.
 pub const SINCE_SUMMARIES: u16 = 11;
-/// Since this version, listings skip tombstones.
+/// The first link version in which listings skip tombstones.
 pub const SINCE_SKIPS: u16 = 12;
-/// Since this version, replicas evaluate the filters of searches.
+/// The first link version in which replicas evaluate search filters.
 pub const SINCE_SEARCH: u16 = 15;
-/// Since this version, they exchange K2V items.
+/// The first link version with K2V requests.
 pub const SINCE_ITEM_CALLS: u16 = 13;
-/// Since this version, they accept that an idle connection is silent.
+/// The first link version that tolerates silence on an idle connection.
 const SINCE_IDLE_CONNECTIONS: u16 = 14;
-/// Since this version, they compare sync announcements by ranges of partitions.
+/// The first link version that compares sync announcements by ranges of partitions.
 pub const SINCE_RANGE_DIGESTS: u16 = 14;
-/// Since this version, they serve local reads.
+/// The first link version with local reads.
 pub const SINCE_LOCAL_READS: u16 = 15;
-/// Since this version, a node can fetch the commit position that a peer remembers of it.
+/// The first link version in which a node can fetch the commit position that a peer has recorded for it.
 pub const SINCE_RECALL: u16 = 16;
 
 /// A node's identity on the network: its ed25519 public key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
 pub struct PeerId(pub [u8; 32]);
 
-/// Which connection a message takes, so that a row never queues behind a block.
+/// The class of a message. Each lane has its own connection, so that a row never queues behind a block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Lane {
-    /// Small messages: rows, listings.
+    /// Small messages, such as rows and listings.
     Control,
     /// Blocks.
     Bulk,
 }
 
-/// One message: a small encoded part and, for blocks, opaque bytes that are never copied into it.
+/// A request or reply. Bulk data is kept apart from the encoded part, so that it is never copied.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct Message {
     /// Encoded request or reply.
     pub head: Bytes,
-    /// Block data, or nothing.
+    /// Block data, or empty.
     pub body: Bytes,
 }
 
 impl fmt::Debug for Message {
-    /// Lengths only: what is in a message belongs into no log.
+    /// Prints only the lengths, because message contents must not be logged.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
@@ -111,46 +111,47 @@ impl fmt::Debug for Message {
     }
 }
 
-/// Why a call got no answer. The peer may or may not have acted on it.
+/// The reason why a call got no reply. The peer may or may not have executed the request.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LinkError {
-    /// No connection to that peer now; the request was not sent.
+    /// There is no connection to the peer. The request was not sent.
     #[error("not connected to the peer")]
     NotConnected,
-    /// The connection ended while the request was on its way.
+    /// The connection closed, or the peer's service failed, before the reply arrived.
     #[error("the connection was lost")]
     Lost,
-    /// The peer refuses messages of this size.
+    /// The request or its reply exceeds the lane's size limit.
     #[error("a message of {bytes} bytes is over the limit of {limit}")]
     TooLarge {
-        /// Size of the message.
+        /// The size of the message.
         bytes: usize,
-        /// The limit it is over.
+        /// The lane's limit, in bytes.
         limit: usize,
     },
 }
 
 /// Sends requests to peers.
 pub trait Network: Send + Sync {
-    /// Sends `message` to `to` and waits for the answer. Dropping the future forgets the call; the caller sets deadlines.
+    /// Sends `message` to `to` and waits for the reply. There is no timeout: the caller abandons the call by dropping
+    /// the future.
     fn call(&self, to: PeerId, lane: Lane, message: Message) -> Boxed<'static, Result<Message, LinkError>>;
 
-    /// How long a small message takes to the peer and back; nothing if that is not known now.
+    /// The estimated round-trip time of a small message to the peer, if it is known.
     fn round_trip(&self, to: PeerId) -> Option<Duration>;
 
-    /// The version that is spoken with the peer: it cannot read messages that are newer. Where there is no connection there is
-    /// nothing to be careful about.
+    /// The link version negotiated with the peer, which cannot decode newer messages. Without a connection, nothing can
+    /// be sent, and this returns [`VERSION`].
     fn version(&self, _to: PeerId) -> u16 {
         VERSION
     }
 }
 
-/// Answers requests of peers.
+/// Serves requests from peers.
 pub trait Service: Send + Sync + 'static {
-    /// The answer to `message`, which the peer `from` sent.
+    /// Returns the reply to `message` from the peer `from`.
     fn serve(&self, from: PeerId, message: Message) -> Boxed<'static, Message>;
 
-    /// The answer to a message that arrived on a connection of this link version. Networks call this method.
+    /// Returns the reply to a message that arrived on a connection of this link version. Networks call this method.
     fn serve_versioned(&self, from: PeerId, _version: u16, message: Message) -> Boxed<'static, Message> {
         self.serve(from, message)
     }

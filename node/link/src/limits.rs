@@ -1,8 +1,8 @@
-//! What a link allows: sizes, numbers in flight, times.
+//! Message size limits, flow control and timeouts of peer connections.
 //!
-//! The limits of a lane are part of the protocol: the side that asks keeps within them by letting callers wait, the side
-//! that answers ends a connection on which they are broken. So a slow peer costs a bounded amount of memory here, and a
-//! hostile member costs a bounded amount there.
+//! A lane's limits are part of the protocol. The calling side respects them by making callers wait, and the serving
+//! side closes a connection that exceeds them. A slow peer therefore costs the caller a bounded amount of memory, and
+//! so does a hostile member on the serving side.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,26 +11,28 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError};
 
 use crate::{Lane, Message};
 
-/// Head and body together: a row with an inline body of 64 KiB, or a page of a listing.
+/// Includes head and body. Fits a row with an inline body of 64 KiB, or a page of a listing.
 const CONTROL_MESSAGE_MAX_BYTES: usize = 1 << 20;
-/// A K2V item in which the values of several replicas have merged. Older versions accept only a block of 4 MiB and its head.
+/// Fits a K2V item that merges the values of several replicas. Older versions accept only a block of 4 MiB and its
+/// head.
 const BULK_MESSAGE_MAX_BYTES: usize = 8 << 20;
 
-/// Requests without an answer, on one connection.
+/// The maximum number of requests in flight on one connection.
 const CONTROL_CALLS_MAX: u32 = 4096;
 const BULK_CALLS_MAX: u32 = 64;
 
-/// Bytes of requests without an answer, on one connection: 300 MB/s over a round trip of 100 ms.
+/// The maximum total size of the requests in flight on one connection. The bulk limit allows 300 MB/s at a round-trip
+/// time of 100 ms.
 const CONTROL_CALL_MAX_BYTES: u32 = 16 << 20;
 const BULK_CALL_MAX_BYTES: u32 = 32 << 20;
 
-/// Requests that are worked on, or whose answer waits to be sent, on one connection. The others wait their turn as
-/// requests, which for the reads of blocks is some bytes in place of megabytes.
-const CONTROL_SERVED_AT_ONCE_MAX: usize = 512;
-const BULK_SERVED_AT_ONCE_MAX: usize = 32;
+/// The maximum number of requests per connection that are executing, or whose reply is queued. Further requests wait
+/// before they start: a waiting block read holds a few bytes, whereas its reply holds megabytes.
+const CONTROL_CONCURRENCY_MAX: usize = 512;
+const BULK_CONCURRENCY_MAX: usize = 32;
 
 impl Lane {
-    /// The greatest message of the lane, head and body together.
+    /// The maximum size of a message on this lane, including head and body.
     pub const fn message_max_bytes(self) -> usize {
         match self {
             Lane::Control => CONTROL_MESSAGE_MAX_BYTES,
@@ -38,10 +40,10 @@ impl Lane {
         }
     }
 
-    pub(crate) const fn served_at_once_max(self) -> usize {
+    pub(crate) const fn concurrency_max(self) -> usize {
         match self {
-            Lane::Control => CONTROL_SERVED_AT_ONCE_MAX,
-            Lane::Bulk => BULK_SERVED_AT_ONCE_MAX,
+            Lane::Control => CONTROL_CONCURRENCY_MAX,
+            Lane::Bulk => BULK_CONCURRENCY_MAX,
         }
     }
 
@@ -61,29 +63,30 @@ impl Lane {
 }
 
 impl Message {
-    /// Head and body together.
+    /// The total size of head and body.
     pub fn size_bytes(&self) -> usize {
         self.head.len() + self.body.len()
     }
 }
 
-/// The times of a node's links.
+/// Timeouts and intervals of peer connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Timing {
-    /// A connection on which no byte arrived for so long is over. Counted in whole beats, at least two.
+    /// A connection closes if it receives no data for this long. Rounded down to a multiple of the heartbeat interval,
+    /// with a minimum of two intervals.
     #[serde(rename = "peer_timeout_ms", alias = "peer_silence_ms")]
     pub peer_silence_ms: u64,
-    /// How often each side says that it lives; a fraction of `peer_silence_ms`.
+    /// The interval between pings. It should be a fraction of `peer_silence_ms`.
     #[serde(rename = "heartbeat_interval_ms", alias = "beat_interval_ms")]
     pub beat_interval_ms: u64,
-    /// From the first byte of TCP to the second hello.
+    /// The time limit for establishing a connection, from the TCP connect to the second hello.
     pub handshake_timeout_ms: u64,
-    /// The shortest pause between two attempts to reach a peer.
+    /// The minimum delay between two attempts to connect to a peer.
     pub reconnect_min_ms: u64,
-    /// The longest pause between two attempts to reach a peer.
+    /// The maximum delay between two attempts to connect to a peer.
     pub reconnect_max_ms: u64,
-    /// How long closing waits for answers that are being made.
+    /// How long shutdown waits for peer requests in progress.
     pub close_grace_ms: u64,
 }
 
@@ -101,12 +104,13 @@ impl Default for Timing {
 }
 
 impl Timing {
-    /// How many beats may pass without a byte from the peer.
-    pub(crate) fn unheard_beats_max(&self) -> u64 {
+    /// The number of heartbeat intervals without incoming data after which a connection closes.
+    pub(crate) fn silent_beats_max(&self) -> u64 {
         (self.peer_silence_ms / self.beat_interval_ms.max(1)).max(2)
     }
 
-    /// The pause before attempt number `attempt` (from 0), stretched by a `draw` from all of `u64`.
+    /// The exponential backoff before attempt number `attempt`, counted from 0. `draw` is a uniformly random value for
+    /// jitter.
     pub fn pause(&self, attempt: u32, draw: u64) -> Duration {
         let doubled = self.reconnect_min_ms.saturating_mul(1 << attempt.min(16));
         let longest = doubled.clamp(self.reconnect_min_ms, self.reconnect_max_ms.max(self.reconnect_min_ms));
@@ -114,37 +118,37 @@ impl Timing {
         Duration::from_millis(self.reconnect_min_ms + stretch)
     }
 
-    /// The pause after other nodes have answered at all addresses of a peer, `rounds` times in a row.
-    pub(crate) fn pause_elsewhere(&self, rounds: usize) -> Duration {
+    /// The backoff after other nodes have responded at all addresses of a peer in `rounds` consecutive rounds.
+    pub(crate) fn wrong_node_backoff(&self, rounds: usize) -> Duration {
         let doubled = self.reconnect_max_ms.saturating_mul(1 << rounds.min(16));
-        Duration::from_millis(doubled.min(ELSEWHERE_PAUSE_MAX_MS.max(self.reconnect_max_ms)))
+        Duration::from_millis(doubled.min(WRONG_NODE_BACKOFF_MAX_MS.max(self.reconnect_max_ms)))
     }
 }
 
-/// The longest pause between two attempts to reach a peer at whose addresses other nodes answer.
-const ELSEWHERE_PAUSE_MAX_MS: u64 = 5 * 60 * 1000;
+/// The maximum backoff for a peer at whose addresses other nodes respond.
+const WRONG_NODE_BACKOFF_MAX_MS: u64 = 5 * 60 * 1000;
 
-/// What may be in flight on one connection.
+/// The flow-control window of one connection, which limits the number and total size of requests in flight.
 pub(crate) struct Window {
     calls: Arc<Semaphore>,
     bytes: Arc<Semaphore>,
     calls_max: u32,
 }
 
-/// One request's part of a window, given back when dropped.
+/// One request's share of a window. Released on drop.
 pub(crate) struct Credit {
     _call: OwnedSemaphorePermit,
     _bytes: OwnedSemaphorePermit,
 }
 
-/// A request's part of the window and its place among those served at once, given back when dropped.
-pub(crate) struct Turn {
+/// A request's credit, and its slot among the concurrently served requests. Released on drop.
+pub(crate) struct ServingPermit {
     pub(crate) _credit: Credit,
-    pub(crate) _place: OwnedSemaphorePermit,
+    pub(crate) _slot: OwnedSemaphorePermit,
 }
 
 impl Window {
-    pub fn new(lane: Lane) -> Self {
+    pub(crate) fn new(lane: Lane) -> Self {
         let semaphore = |permits: u32| Arc::new(Semaphore::new(permits as usize));
         let calls_max = lane.calls_max();
         Self {
@@ -154,8 +158,8 @@ impl Window {
         }
     }
 
-    /// Waits for room; none comes on a connection that is over.
-    pub async fn enter(&self, message: &Message) -> Option<Credit> {
+    /// Waits for credit. Returns `None` if the connection has closed.
+    pub(crate) async fn enter(&self, message: &Message) -> Option<Credit> {
         let call = Arc::clone(&self.calls).acquire_owned().await.ok()?;
         let bytes = Arc::clone(&self.bytes)
             .acquire_many_owned(permits(message))
@@ -167,8 +171,8 @@ impl Window {
         })
     }
 
-    /// Room that the other side should have left.
-    pub fn claim(&self, message: &Message) -> Result<Credit, TryAcquireError> {
+    /// Acquires credit for an incoming request without waiting. Fails if the peer has exceeded the window.
+    pub(crate) fn claim(&self, message: &Message) -> Result<Credit, TryAcquireError> {
         let call = Arc::clone(&self.calls).try_acquire_owned()?;
         let bytes = Arc::clone(&self.bytes).try_acquire_many_owned(permits(message))?;
         Ok(Credit {
@@ -178,25 +182,25 @@ impl Window {
     }
 
     /// Whether nothing is in flight.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.calls.available_permits() == self.calls_max as usize
     }
 
     /// Waits until nothing is in flight.
-    pub async fn empty(&self) {
-        // A window that is closed has nobody left to wait for.
+    pub(crate) async fn empty(&self) {
+        // A closed window fails at once, and there is no need to wait in that case.
         let _ = self.calls.acquire_many(self.calls_max).await;
     }
 
-    /// Turns away all who wait.
-    pub fn close(&self) {
+    /// Fails all current and future waiters.
+    pub(crate) fn close(&self) {
         self.calls.close();
         self.bytes.close();
     }
 }
 
 fn permits(message: &Message) -> u32 {
-    u32::try_from(message.size_bytes()).expect("messages over the lane's limit were refused before")
+    u32::try_from(message.size_bytes()).expect("the message size has been checked")
 }
 
 #[cfg(test)]
@@ -211,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn pauses_grow_and_stay_within_their_bounds() {
+    fn backoff_grows_within_its_bounds() {
         let timing = Timing::default();
         let (min, max) = (Duration::from_millis(20), Duration::from_millis(2_000));
         assert_eq!(timing.pause(0, u64::MAX), min);
@@ -232,20 +236,20 @@ mod tests {
     }
 
     #[test]
-    fn where_others_answer_it_is_tried_less_and_less_often() {
-        let pause = |rounds| Timing::default().pause_elsewhere(rounds).as_secs();
+    fn wrong_node_backoff_doubles_up_to_its_limit() {
+        let pause = |rounds| Timing::default().wrong_node_backoff(rounds).as_secs();
         assert_eq!([1, 2, 3, 7, 8, 1_000].map(pause), [4, 8, 16, 256, 300, 300]);
     }
 
     #[test]
-    fn silence_is_a_number_of_beats() {
+    fn peer_timeout_is_at_least_two_heartbeats() {
         let beats = |peer_silence_ms, beat_interval_ms| {
             Timing {
                 peer_silence_ms,
                 beat_interval_ms,
                 ..Timing::default()
             }
-            .unheard_beats_max()
+            .silent_beats_max()
         };
         assert_eq!((beats(2_000, 400), beats(100, 400), beats(100, 0)), (5, 2, 100));
     }

@@ -1,4 +1,4 @@
-//! The real network of a node.
+//! The production [`Network`]: TLS connections to and from every peer.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -15,34 +15,35 @@ use crate::connection::{Connection, Idling, Side};
 use crate::handshake::Handshaker;
 use crate::joining::Host;
 use crate::limits::Timing;
-use crate::listening::{self, Guests};
+use crate::listening::{self, IncomingConnections};
 use crate::roster::{PeerStatus, Roster};
 use crate::tls::Credentials;
 use crate::{ClusterSecret, Identity, Lane, LinkError, Message, Network, PeerId, Service, VERSION, dialing, fanout};
 
-/// What a mesh is made of.
+/// The configuration and dependencies of a [`Mesh`].
 pub struct MeshConfig {
     /// Clock, randomness and tasks.
     pub env: Env,
     /// This node's key pair.
     pub identity: Identity,
-    /// What all nodes of the cluster know.
+    /// The cluster secret.
     pub secret: ClusterSecret,
-    /// What all nodes of the cluster agree on: the hash of the layout it began with.
+    /// The hash of the initial layout, which identifies the cluster.
     pub cluster: [u8; 32],
-    /// Where peers dial this node.
+    /// The socket for incoming peer connections.
     pub listener: TcpListener,
-    /// The other nodes that are known, each with the addresses (`host:port`) where it may be, likeliest first.
+    /// The known peers, each with its candidate addresses (`host:port`), most likely first.
     pub peers: Vec<(PeerId, Vec<String>)>,
-    /// Answers the requests of peers.
+    /// Serves requests from peers.
     pub service: Arc<dyn Service>,
-    /// Answers machines that want to join, if any may.
+    /// Handles join requests. If `None`, they are rejected.
     pub host: Option<Arc<dyn Host>>,
-    /// The times of the links.
+    /// Timeouts and intervals.
     pub timing: Timing,
 }
 
-/// Encrypted connections to all peers. Dropping it ends them at once; [`Mesh::close`] lets answers out first.
+/// Encrypted connections to all peers. Dropping the mesh closes them immediately; [`Mesh::close`] sends pending replies
+/// first.
 pub struct Mesh {
     shared: Arc<Shared>,
 }
@@ -55,7 +56,7 @@ pub struct Misdirected {
     pub is_authenticated: bool,
 }
 
-/// What the tasks of a mesh share.
+/// The state shared by the tasks of a mesh.
 pub(crate) struct Shared {
     pub env: Env,
     pub(crate) handshaker: Handshaker,
@@ -63,10 +64,11 @@ pub(crate) struct Shared {
     pub service: Arc<dyn Service>,
     pub host: Option<Arc<dyn Host>>,
     pub(crate) roster: Arc<Roster>,
-    pub(crate) guests: Guests,
-    /// No new connections; those of peers end once what they asked is answered.
+    pub(crate) incoming: IncomingConnections,
+    /// Starts a graceful shutdown: no connections are opened, and incoming ones close once their requests have been
+    /// served.
     pub finish: CancellationToken,
-    /// Everything ends.
+    /// Closes all connections immediately.
     pub stop: CancellationToken,
     me: PeerId,
     is_large_cluster: Arc<AtomicBool>,
@@ -74,11 +76,11 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    pub fn is_large_cluster(&self) -> bool {
+    pub(crate) fn is_large_cluster(&self) -> bool {
         self.is_large_cluster.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn note_misdirected(&self, from: SocketAddr, is_authenticated: bool) {
+    pub(crate) fn record_misdirected(&self, from: SocketAddr, is_authenticated: bool) {
         let from = from.ip().to_canonical();
         self.misdirected.send_modify(|latest| {
             if !latest.is_some_and(|latest| latest.is_authenticated) {
@@ -120,7 +122,7 @@ impl Mesh {
             service,
             host,
             roster: Arc::new(Roster::new()),
-            guests: Guests::default(),
+            incoming: IncomingConnections::default(),
             finish: stop.child_token(),
             stop,
             me: identity.peer_id(),
@@ -134,14 +136,15 @@ impl Mesh {
         Arc::new(mesh)
     }
 
-    /// This node.
+    /// This node's ID.
     pub fn me(&self) -> PeerId {
         self.shared.me
     }
 
-    /// Makes `peers` the peers that are dialed; one whose addresses are others now is looked for there as soon as it is
-    /// not connected. Connections to nodes that are not among them end. Connections from them do not: who belongs to
-    /// the cluster is answered, known or not.
+    /// Replaces the set of peers to dial. A peer's new addresses are used as soon as it is not connected.
+    ///
+    /// Outgoing connections to nodes outside the set are closed. Their incoming connections stay open, because any node
+    /// that proves the cluster secret is served.
     pub fn set_peers(&self, peers: Vec<(PeerId, Vec<String>)>) {
         let others: BTreeMap<_, _> = peers.into_iter().filter(|(id, _)| *id != self.shared.me).collect();
         let is_large = fanout::is_large(others.len());
@@ -154,9 +157,9 @@ impl Mesh {
         }
     }
 
-    /// From where a peer dialed this node, if it has.
+    /// The source address of the peer's incoming control connection, if there is one.
     pub fn seen_at(&self, peer: PeerId) -> Option<IpAddr> {
-        self.shared.guests.seen_at(peer)
+        self.shared.incoming.seen_at(peer)
     }
 
     /// The latest caller that expected another node at this address, or the first one that was authenticated.
@@ -167,24 +170,24 @@ impl Mesh {
     /// Whether both lanes to a peer are connected.
     pub fn is_connected(&self, peer: PeerId) -> bool {
         let peer = self.shared.roster.get(peer);
-        peer.is_some_and(|peer| peer.asking(Lane::Control).is_some() && peer.asking(Lane::Bulk).is_some())
+        peer.is_some_and(|peer| peer.calling(Lane::Control).is_some() && peer.calling(Lane::Bulk).is_some())
     }
 
-    /// How the connections to all peers fare.
+    /// The status of the outgoing connections to all peers.
     pub fn status(&self) -> Vec<PeerStatus> {
         self.shared.roster.status()
     }
 
-    /// Waits until `reached` holds of the status. It is asked again whenever a connection comes or goes or fails to come.
+    /// Waits until the status satisfies `reached`, which is re-evaluated whenever a connection opens, closes or fails.
     pub async fn until(&self, mut reached: impl FnMut(&[PeerStatus]) -> bool) {
         self.shared.roster.until(|| reached(&self.status())).await;
     }
 
-    /// Takes no more requests, sends the answers that are being made, for at most the time of grace, and ends all
+    /// Stops accepting requests, waits up to [`Timing::close_grace_ms`] for pending replies to be sent, and closes all
     /// connections. Calls in flight fail with [`LinkError::Lost`].
     pub async fn close(&self) {
         self.shared.finish.cancel();
-        let served = self.shared.roster.until(|| self.shared.guests.are_gone());
+        let served = self.shared.roster.until(|| self.shared.incoming.is_empty());
         let grace = Duration::from_millis(self.shared.timing.close_grace_ms);
         if self.shared.env.timeout(grace, served).await.is_err() {
             tracing::warn!("shutting down with peer requests still in progress");
@@ -201,15 +204,15 @@ impl Drop for Mesh {
 
 impl Network for Mesh {
     fn call(&self, to: PeerId, lane: Lane, message: Message) -> Boxed<'static, Result<Message, LinkError>> {
-        if let Err(too_large) = fits(lane, &message) {
+        if let Err(too_large) = check_size(lane, &message) {
             return Box::pin(std::future::ready(Err(too_large)));
         }
         if to == self.shared.me {
             return Box::pin(call_self(Arc::clone(&self.shared), lane, message));
         }
         if let Some(peer) = self.shared.roster.get(to) {
-            match peer.asking(lane) {
-                Some(asking) => return Box::pin(asking.call(message)),
+            match peer.calling(lane) {
+                Some(calling) => return Box::pin(calling.call(message)),
                 None => peer.demand(lane).notify_one(),
             }
         }
@@ -217,34 +220,35 @@ impl Network for Mesh {
     }
 
     fn version(&self, to: PeerId) -> u16 {
-        let asking = self.shared.roster.get(to).and_then(|peer| peer.asking(Lane::Control));
-        asking.map_or(VERSION, |asking| asking.version)
+        let calling = self.shared.roster.get(to).and_then(|peer| peer.calling(Lane::Control));
+        calling.map_or(VERSION, |calling| calling.version)
     }
 
     fn round_trip(&self, to: PeerId) -> Option<Duration> {
         self.shared
             .roster
             .get(to)?
-            .asking(Lane::Control)?
+            .calling(Lane::Control)?
             .connection
             .round_trip()
     }
 }
 
-/// The service runs as a task of its own, as it would for a peer: dropping the call must not stop it half way.
+/// Calls this node's own service in a separate task, as for a peer, so that dropping the call does not interrupt the
+/// service.
 async fn call_self(shared: Arc<Shared>, lane: Lane, message: Message) -> Result<Message, LinkError> {
-    let (answer, answered) = oneshot::channel();
+    let (sender, receiver) = oneshot::channel();
     let (service, me) = (Arc::clone(&shared.service), shared.me);
     let serving = async move {
-        // A caller that gave up does not wait for this.
-        let _ = answer.send(service.serve(me, message).await);
+        // The receiver is gone if the caller abandoned the call.
+        let _ = sender.send(service.serve(me, message).await);
     };
     shared.env.spawner.spawn("serve", Box::pin(serving));
-    let reply = answered.await.map_err(|_| LinkError::Lost)?;
-    fits(lane, &reply).map(|()| reply)
+    let reply = receiver.await.map_err(|_| LinkError::Lost)?;
+    check_size(lane, &reply).map(|()| reply)
 }
 
-pub(crate) fn fits(lane: Lane, message: &Message) -> Result<(), LinkError> {
+pub(crate) fn check_size(lane: Lane, message: &Message) -> Result<(), LinkError> {
     let (bytes, limit) = (message.size_bytes(), lane.message_max_bytes());
     if bytes > limit {
         Err(LinkError::TooLarge { bytes, limit })

@@ -1,30 +1,30 @@
-//! Frames that wait for the socket, and the one task that writes them.
+//! The send queue of a connection.
 //!
-//! Bounded by what may be in flight: requests and answers hold credit of a window.
+//! The queue needs no limit of its own, because every request and reply in it holds credit in the connection's window.
 
 use std::collections::VecDeque;
 
 use tokio::task::yield_now;
 
 use crate::frame::{Batch, Frame};
-use crate::limits::Turn;
+use crate::limits::ServingPermit;
 use crate::sync::{Mutex, Notify};
 
-/// A batch takes no further frame once it has this size.
+/// No further frame is added to a batch that has reached this size.
 const BATCH_FULL_BYTES: usize = 256 * 1024;
 
-/// See the module.
+/// Outgoing frames, with many producers and a single writer task.
 #[derive(Default)]
 pub(crate) struct Queue {
-    waiting: Mutex<Waiting>,
+    waiting: Mutex<Pending>,
     wake: Notify,
 }
 
-/// What waits.
+/// The contents of a [`Queue`].
 #[derive(Default)]
-pub(crate) struct Waiting {
-    pub frames: VecDeque<(Frame, Option<Turn>)>,
-    /// At most one of each, the newest, and ahead of the frames.
+pub(crate) struct Pending {
+    pub frames: VecDeque<(Frame, Option<ServingPermit>)>,
+    /// Only the newest ping and the newest pong are kept. They are sent ahead of `frames`.
     pub(crate) ping: Option<u64>,
     pub(crate) pong: Option<u64>,
     phase: Phase,
@@ -34,15 +34,15 @@ pub(crate) struct Waiting {
 enum Phase {
     #[default]
     Open,
-    /// What is queued is still written.
+    /// The queued frames are written, and then the connection closes.
     Finishing,
     Closed,
 }
 
 impl Queue {
-    /// Adds something, unless the connection is over.
-    pub fn push(&self, add: impl FnOnce(&mut Waiting)) {
-        let mut waiting = self.waiting.lock().expect("no holder panics");
+    /// Applies `add` and wakes the writer, unless the queue is closed.
+    pub(crate) fn push(&self, add: impl FnOnce(&mut Pending)) {
+        let mut waiting = self.waiting.lock().expect("the lock is not poisoned");
         match waiting.phase {
             Phase::Open | Phase::Finishing => add(&mut waiting),
             Phase::Closed => return,
@@ -51,24 +51,25 @@ impl Queue {
         self.wake.notify_one();
     }
 
-    /// The frames to write next, as soon as there are any; nothing after the last.
-    pub async fn next(&self) -> Option<Batch> {
+    /// Waits for the next batch. Returns `None` once the queue is finished and empty, or closed.
+    pub(crate) async fn next(&self) -> Option<Batch> {
         while self.is_idle() {
             self.wake.notified().await;
         }
-        // A task that is woken runs next. Without this, each frame would be written before other tasks can add theirs.
+        // Tokio runs a woken task next. Without yielding, each frame would be written before other tasks can add
+        // theirs.
         yield_now().await;
         self.take()
     }
 
     fn is_idle(&self) -> bool {
-        let waiting = self.waiting.lock().expect("no holder panics");
+        let waiting = self.waiting.lock().expect("the lock is not poisoned");
         let is_empty = waiting.frames.is_empty() && waiting.ping.is_none() && waiting.pong.is_none();
         is_empty && matches!(waiting.phase, Phase::Open)
     }
 
     fn take(&self) -> Option<Batch> {
-        let mut waiting = self.waiting.lock().expect("no holder panics");
+        let mut waiting = self.waiting.lock().expect("the lock is not poisoned");
         let mut batch = Batch::default();
         if let Some(number) = waiting.ping.take() {
             batch.push(Frame::Ping { number });
@@ -77,8 +78,9 @@ impl Queue {
             batch.push(Frame::Pong { number });
         }
         while batch.len() < BATCH_FULL_BYTES {
-            // What the frame holds is dropped here, before it is written: when the peer reads the frame, it is free.
-            let Some((frame, _holds)) = waiting.frames.pop_front() else {
+            // The permit is released before the frame is written, so the credit is available by the time the peer reads
+            // the frame.
+            let Some((frame, _permit)) = waiting.frames.pop_front() else {
                 break;
             };
             batch.push(frame);
@@ -86,18 +88,18 @@ impl Queue {
         (batch.len() > 0).then(|| batch.seal())
     }
 
-    /// What is queued is the last.
-    pub fn finish(&self) {
-        self.waiting.lock().expect("no holder panics").phase = Phase::Finishing;
+    /// Makes the writer stop once the queue is empty.
+    pub(crate) fn finish(&self) {
+        self.waiting.lock().expect("the lock is not poisoned").phase = Phase::Finishing;
         self.wake.notify_one();
     }
 
-    /// The connection is over.
-    pub fn close(&self) {
-        let mut waiting = self.waiting.lock().expect("no holder panics");
-        let gone = std::mem::take(&mut *waiting);
+    /// Discards all queued and future frames.
+    pub(crate) fn close(&self) {
+        let mut waiting = self.waiting.lock().expect("the lock is not poisoned");
+        let discarded = std::mem::take(&mut *waiting);
         waiting.phase = Phase::Closed;
         drop(waiting);
-        drop(gone);
+        drop(discarded);
     }
 }

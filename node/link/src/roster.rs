@@ -1,4 +1,4 @@
-//! The peers of a node: who they are, where they should be, and how the connections to them fare.
+//! A node's peers, their addresses, and the state of the outgoing connections to them.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, RwLock};
@@ -7,79 +7,79 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::asking::Asking;
+use crate::calling::Calling;
 use crate::handshake::HandshakeError;
 use crate::{Lane, PeerId};
 
-/// All peers, and a signal that something about them changed.
+/// All peers, and a signal for changes in their state.
 pub(crate) struct Roster {
     peers: RwLock<BTreeMap<PeerId, Arc<Peer>>>,
     changes: watch::Sender<u64>,
 }
 
-/// Reasons for failed dials that are news, from one connection to the next.
+/// The maximum number of distinct dial failures that are logged as warnings between two connections of a lane.
 const REASONS_MAX: usize = 16;
 
 /// One peer.
 pub(crate) struct Peer {
     pub id: PeerId,
     addresses: Mutex<Addresses>,
-    /// Another node was found where this one should be.
-    taken: Mutex<Option<Taken>>,
-    /// Ends everything that has to do with the peer.
+    /// Set if a different node responded at one of this peer's addresses.
+    taken: Mutex<Option<AddressConflict>>,
+    /// Stops all tasks and outgoing connections of this peer.
     pub stop: CancellationToken,
-    /// Counts the connections that the peer dialed, and news of its addresses. Each is a sign that it can be reached again.
+    /// Incremented when the peer dials this node or its addresses change. Both suggest that it is reachable again.
     pub(crate) arrivals: watch::Sender<u64>,
-    control: Mutex<Line>,
-    bulk: Mutex<Line>,
+    control: Mutex<LaneSlot>,
+    bulk: Mutex<LaneSlot>,
     control_demand: Notify,
     bulk_demand: Notify,
 }
 
-/// Where a peer may be.
+/// The candidate addresses of a peer.
 struct Addresses {
     likeliest_first: Vec<String>,
-    /// The one that was dialed last, if the peer was dialed.
+    /// The most recently dialed address.
     last: Option<String>,
 }
 
-/// The connection of one lane, or why there is none.
-struct Line {
-    state: LineState,
+/// The outgoing connection of one lane, and its failures.
+struct LaneSlot {
+    state: SlotState,
     connections: u64,
-    /// How often it was dialed in vain since it was connected last.
+    /// The number of failed dials since the last connection.
     misses: usize,
-    /// Why, as far as that was news.
+    /// The distinct failures that have been logged since the last connection.
     reasons: Vec<HandshakeError>,
 }
 
-enum LineState {
+enum SlotState {
     Connecting,
-    Connected(Arc<Asking>),
+    Connected(Arc<Calling>),
     Waiting(HandshakeError),
     Lost,
     NoAddress,
 }
 
-/// Another node answers at the address of a peer.
+/// A different node responded at a peer's address.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Taken {
+pub struct AddressConflict {
     /// The address.
     pub address: String,
-    /// The key that the other node showed. It was not asked to prove it.
+    /// The key that the other node presented. It has not proved that it owns this key.
     pub by: PeerId,
 }
 
-/// How the connections to one peer fare.
+/// The status of the outgoing connections to one peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerStatus {
-    /// Who.
+    /// The peer's ID.
     pub peer: PeerId,
-    /// Where it is, or was looked for last; nothing while its address is not known.
+    /// The most recently dialed address, or `None` if no address is known.
     pub address: Option<String>,
-    /// Whether another node was found at one of its addresses, and not the peer anywhere since.
-    pub taken: Option<Taken>,
-    /// An estimate of the round trip time on the control lane, once there is one.
+    /// Set if a different node responded at one of the peer's addresses, and the peer has not been reached since.
+    pub taken: Option<AddressConflict>,
+    /// The estimated round-trip time on the control lane, if it has been measured.
     pub round_trip: Option<Duration>,
     /// The connection for small messages.
     pub control: LaneStatus,
@@ -87,30 +87,30 @@ pub struct PeerStatus {
     pub bulk: LaneStatus,
 }
 
-/// How one connection fares.
+/// The status of one lane's connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LaneStatus {
-    /// Whether calls go through.
+    /// The current state.
     pub state: LaneState,
-    /// Connections made so far: one, and one for each time that it was lost.
+    /// The number of connections established so far, including reconnections.
     pub connections: u64,
 }
 
-/// Whether calls go through.
+/// The state of one lane's connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LaneState {
-    /// The first attempt is under way.
+    /// The first attempt is in progress.
     Connecting,
-    /// They do.
+    /// The connection is established.
     Connected {
         /// Time since the last byte from the peer.
         silence: Duration,
     },
-    /// The connection was lost and will be made again.
+    /// The connection was lost, and will be reopened.
     Lost,
-    /// The last attempt failed; others follow.
+    /// The last attempt failed, and will be retried.
     Failing(HandshakeError),
-    /// Nobody has said where the peer is. There are no attempts until somebody does.
+    /// The peer is not dialed, because no address is known for it.
     NoAddress,
 }
 
@@ -122,7 +122,7 @@ impl PeerStatus {
             .all(|lane| matches!(lane.state, LaneState::Connected { .. }))
     }
 
-    /// Whether the peer is where it was looked for, but the two nodes are not of one cluster, or of one version.
+    /// Whether the peer responded, but has a different cluster secret, initial layout or protocol version.
     pub fn disagrees(&self) -> bool {
         let differs =
             |lane: &LaneStatus| matches!(&lane.state, LaneState::Failing(failure) if failure.is_disagreement());
@@ -131,26 +131,26 @@ impl PeerStatus {
 }
 
 impl Roster {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             peers: RwLock::new(BTreeMap::new()),
             changes: watch::Sender::new(0),
         }
     }
 
-    pub fn get(&self, id: PeerId) -> Option<Arc<Peer>> {
-        self.peers.read().expect("no holder panics").get(&id).cloned()
+    pub(crate) fn get(&self, id: PeerId) -> Option<Arc<Peer>> {
+        self.peers.read().expect("the lock is not poisoned").get(&id).cloned()
     }
 
-    /// Makes `wanted` the peers. Those that stay keep their connections; the new ones are returned.
-    pub fn replace(&self, wanted: BTreeMap<PeerId, Vec<String>>, stop: &CancellationToken) -> Vec<Arc<Peer>> {
-        let mut peers = self.peers.write().expect("no holder panics");
+    /// Replaces the set of peers, and returns the new ones. Peers that remain keep their connections.
+    pub(crate) fn replace(&self, wanted: BTreeMap<PeerId, Vec<String>>, stop: &CancellationToken) -> Vec<Arc<Peer>> {
+        let mut peers = self.peers.write().expect("the lock is not poisoned");
         let mut before = std::mem::take(&mut *peers);
         let mut added = Vec::new();
         for (id, addresses) in wanted {
             match before.remove(&id) {
                 Some(peer) => {
-                    peer.may_be_at(addresses);
+                    peer.set_addresses(addresses);
                     peers.insert(id, peer);
                 }
                 None => added.push(Arc::new(Peer::new(id, addresses, stop.child_token()))),
@@ -163,21 +163,21 @@ impl Roster {
         added
     }
 
-    pub fn status(&self) -> Vec<PeerStatus> {
+    pub(crate) fn status(&self) -> Vec<PeerStatus> {
         self.peers
             .read()
-            .expect("no holder panics")
+            .expect("the lock is not poisoned")
             .values()
             .map(|peer| peer.status())
             .collect()
     }
 
-    pub fn changed(&self) {
+    pub(crate) fn changed(&self) {
         self.changes.send_modify(|changes| *changes += 1);
     }
 
-    /// Waits until `reached` holds; it is asked again after every change.
-    pub async fn until(&self, mut reached: impl FnMut() -> bool) {
+    /// Waits until `reached` returns true. It is re-evaluated after every change.
+    pub(crate) async fn until(&self, mut reached: impl FnMut() -> bool) {
         let mut changes = self.changes.subscribe();
         while !reached() {
             changes.changed().await.expect("the roster holds the sender");
@@ -187,9 +187,9 @@ impl Roster {
 
 impl Peer {
     fn new(id: PeerId, addresses: Vec<String>, stop: CancellationToken) -> Self {
-        let line = || {
-            Mutex::new(Line {
-                state: LineState::Connecting,
+        let slot = || {
+            Mutex::new(LaneSlot {
+                state: SlotState::Connecting,
                 connections: 0,
                 misses: 0,
                 reasons: Vec::new(),
@@ -204,114 +204,116 @@ impl Peer {
             taken: Mutex::default(),
             stop,
             arrivals: watch::Sender::new(0),
-            control: line(),
-            bulk: line(),
+            control: slot(),
+            bulk: slot(),
             control_demand: Notify::new(),
             bulk_demand: Notify::new(),
         }
     }
 
-    /// It is looked for at these addresses from now on; at once, if they are news.
-    fn may_be_at(&self, addresses: Vec<String>) {
-        let mut held = self.addresses();
-        if held.likeliest_first != addresses {
-            held.likeliest_first = addresses;
-            drop(held);
+    /// Replaces the addresses. If they have changed, any backoff is interrupted.
+    fn set_addresses(&self, addresses: Vec<String>) {
+        let mut current = self.addresses();
+        if current.likeliest_first != addresses {
+            current.likeliest_first = addresses;
+            drop(current);
             self.arrivals.send_modify(|arrivals| *arrivals += 1);
         }
     }
 
-    /// Where to dial it this time, if that is known: its addresses take turns.
-    pub fn address(&self, attempt: u32) -> Option<String> {
-        let mut held = self.addresses();
-        let turn = attempt as usize % held.likeliest_first.len().max(1);
-        let address = held.likeliest_first.get(turn).cloned();
-        held.last.clone_from(&address);
+    /// Selects the address for this attempt in round-robin order. Returns `None` if no address is known.
+    pub(crate) fn address(&self, attempt: u32) -> Option<String> {
+        let mut current = self.addresses();
+        let turn = attempt as usize % current.likeliest_first.len().max(1);
+        let address = current.likeliest_first.get(turn).cloned();
+        current.last.clone_from(&address);
         address
     }
 
     fn addresses(&self) -> MutexGuard<'_, Addresses> {
-        self.addresses.lock().expect("no holder panics")
+        self.addresses.lock().expect("the lock is not poisoned")
     }
 
-    /// The connection for calls, if there is one.
-    pub fn asking(&self, lane: Lane) -> Option<Arc<Asking>> {
-        match &self.line(lane).state {
-            LineState::Connected(asking) => Some(Arc::clone(asking)),
-            LineState::Connecting | LineState::Waiting(_) | LineState::Lost | LineState::NoAddress => None,
+    /// The outgoing connection of a lane, if it is established.
+    pub(crate) fn calling(&self, lane: Lane) -> Option<Arc<Calling>> {
+        match &self.slot(lane).state {
+            SlotState::Connected(calling) => Some(Arc::clone(calling)),
+            SlotState::Connecting | SlotState::Waiting(_) | SlotState::Lost | SlotState::NoAddress => None,
         }
     }
 
     /// Notified when a call finds the lane without a connection.
-    pub fn demand(&self, lane: Lane) -> &Notify {
+    pub(crate) fn demand(&self, lane: Lane) -> &Notify {
         match lane {
             Lane::Control => &self.control_demand,
             Lane::Bulk => &self.bulk_demand,
         }
     }
 
-    pub(crate) fn connected(&self, lane: Lane, asking: Arc<Asking>) {
-        let mut line = self.line(lane);
-        line.connections += 1;
-        line.misses = 0;
-        line.reasons.clear();
-        line.state = LineState::Connected(asking);
-        drop(line);
+    pub(crate) fn connected(&self, lane: Lane, calling: Arc<Calling>) {
+        let mut slot = self.slot(lane);
+        slot.connections += 1;
+        slot.misses = 0;
+        slot.reasons.clear();
+        slot.state = SlotState::Connected(calling);
+        drop(slot);
         *self.taken() = None;
     }
 
-    pub fn lost(&self, lane: Lane) {
-        self.line(lane).state = LineState::Lost;
+    pub(crate) fn lost(&self, lane: Lane) {
+        self.slot(lane).state = SlotState::Lost;
     }
 
-    pub(crate) fn has_no_address(&self, lane: Lane) {
-        self.line(lane).state = LineState::NoAddress;
+    pub(crate) fn set_no_address(&self, lane: Lane) {
+        self.slot(lane).state = SlotState::NoAddress;
     }
 
-    /// Returns whether this is news: no dial failed for this reason since the peer was connected last, and if nobody
-    /// answered, it was looked for at all of its addresses. One of them may be out of date. That another node answers is said
-    /// of one lane, for both find the same one.
-    pub fn failed(&self, lane: Lane, address: &str, failure: HandshakeError) -> News {
-        let is_elsewhere = matches!(failure, HandshakeError::WrongKey(_));
-        self.note_taken(address, &failure);
+    /// Records a failed dial, and returns whether it deserves a warning.
+    ///
+    /// Each reason is reported once between two connections. An I/O error or a timeout is reported only after all
+    /// addresses have been tried, because some of them may be outdated. A wrong key is reported only for the control
+    /// lane, because both lanes reach the same node.
+    pub(crate) fn failed(&self, lane: Lane, address: &str, failure: HandshakeError) -> FailureLog {
+        let is_wrong_node = matches!(failure, HandshakeError::WrongKey(_));
+        self.record_conflict(address, &failure);
         let addresses = self.address_count();
-        let mut line = self.line(lane);
-        line.state = LineState::Waiting(failure.clone());
+        let mut slot = self.slot(lane);
+        slot.state = SlotState::Waiting(failure.clone());
         let may_be_elsewhere = matches!(failure, HandshakeError::Io(_) | HandshakeError::TimedOut);
-        line.misses += 1;
-        let is_told = line.reasons.contains(&failure) || line.reasons.len() == REASONS_MAX;
-        if may_be_elsewhere && line.misses < addresses || is_told || is_elsewhere && lane == Lane::Bulk {
-            return News::Old;
+        slot.misses += 1;
+        let is_logged = slot.reasons.contains(&failure) || slot.reasons.len() == REASONS_MAX;
+        if may_be_elsewhere && slot.misses < addresses || is_logged || is_wrong_node && lane == Lane::Bulk {
+            return FailureLog::Debug;
         }
-        line.reasons.push(failure);
-        News::New
+        slot.reasons.push(failure);
+        FailureLog::Warn
     }
 
-    /// At how many addresses it is looked for.
+    /// The number of candidate addresses, but at least 1.
     pub(crate) fn address_count(&self) -> usize {
         self.addresses().likeliest_first.len().max(1)
     }
 
-    fn note_taken(&self, address: &str, failure: &HandshakeError) {
+    fn record_conflict(&self, address: &str, failure: &HandshakeError) {
         let mut taken = self.taken();
         if let HandshakeError::WrongKey(Some(by)) = failure {
             let (address, by) = (address.to_owned(), *by);
-            *taken = Some(Taken { address, by });
+            *taken = Some(AddressConflict { address, by });
         } else if taken.as_ref().is_some_and(|taken| taken.address == address) {
-            // The other node is gone as well.
+            // The other node no longer responds at this address either.
             *taken = None;
         }
     }
 
-    fn taken(&self) -> MutexGuard<'_, Option<Taken>> {
-        self.taken.lock().expect("no holder panics")
+    fn taken(&self) -> MutexGuard<'_, Option<AddressConflict>> {
+        self.taken.lock().expect("the lock is not poisoned")
     }
 
     fn status(&self) -> PeerStatus {
         let round_trip = self
-            .asking(Lane::Control)
-            .and_then(|asking| asking.connection.round_trip());
-        let (control, bulk) = (self.line(Lane::Control).status(), self.line(Lane::Bulk).status());
+            .calling(Lane::Control)
+            .and_then(|calling| calling.connection.round_trip());
+        let (control, bulk) = (self.slot(Lane::Control).status(), self.slot(Lane::Bulk).status());
         PeerStatus {
             peer: self.id,
             address: self.addresses().last.clone(),
@@ -322,25 +324,25 @@ impl Peer {
         }
     }
 
-    fn line(&self, lane: Lane) -> MutexGuard<'_, Line> {
-        let line = match lane {
+    fn slot(&self, lane: Lane) -> MutexGuard<'_, LaneSlot> {
+        let slot = match lane {
             Lane::Control => &self.control,
             Lane::Bulk => &self.bulk,
         };
-        line.lock().expect("no holder panics")
+        slot.lock().expect("the lock is not poisoned")
     }
 }
 
-impl Line {
+impl LaneSlot {
     fn status(&self) -> LaneStatus {
         let state = match &self.state {
-            LineState::Connecting => LaneState::Connecting,
-            LineState::Connected(asking) => LaneState::Connected {
-                silence: asking.connection.silence(),
+            SlotState::Connecting => LaneState::Connecting,
+            SlotState::Connected(calling) => LaneState::Connected {
+                silence: calling.connection.silence(),
             },
-            LineState::Waiting(failure) => LaneState::Failing(failure.clone()),
-            LineState::Lost => LaneState::Lost,
-            LineState::NoAddress => LaneState::NoAddress,
+            SlotState::Waiting(failure) => LaneState::Failing(failure.clone()),
+            SlotState::Lost => LaneState::Lost,
+            SlotState::NoAddress => LaneState::NoAddress,
         };
         LaneStatus {
             state,
@@ -349,8 +351,8 @@ impl Line {
     }
 }
 
-/// Whether something is worth a line in the log.
-pub(crate) enum News {
-    New,
-    Old,
+/// Whether a dial failure is logged as a warning.
+pub(crate) enum FailureLog {
+    Warn,
+    Debug,
 }

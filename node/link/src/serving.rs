@@ -1,4 +1,4 @@
-//! The side of a connection that listened: it hands requests to the node's service and sends the answers back.
+//! The listening side of a connection, which passes requests to the node's service and sends the replies.
 
 use std::sync::Arc;
 
@@ -6,53 +6,53 @@ use tokio::sync::Semaphore;
 
 use crate::connection::{Connection, Receive};
 use crate::frame::{Frame, Violation};
-use crate::limits::{Credit, Turn};
+use crate::limits::{Credit, ServingPermit};
 use crate::{Message, PeerId, Service};
 
-/// The requests of one connection.
+/// The incoming requests of one connection.
 pub(crate) struct Serving {
     pub(crate) connection: Arc<Connection>,
     peer: PeerId,
     /// The link version of the connection.
     version: u16,
     service: Arc<dyn Service>,
-    places: Arc<Semaphore>,
+    slots: Arc<Semaphore>,
 }
 
 impl Serving {
-    pub fn new(connection: Arc<Connection>, peer: PeerId, version: u16, service: Arc<dyn Service>) -> Self {
-        let places = Arc::new(Semaphore::new(connection.lane.served_at_once_max()));
+    pub(crate) fn new(connection: Arc<Connection>, peer: PeerId, version: u16, service: Arc<dyn Service>) -> Self {
+        let slots = Arc::new(Semaphore::new(connection.lane.concurrency_max()));
         Self {
             connection,
             peer,
             version,
             service,
-            places,
+            slots,
         }
     }
 
-    /// The connection is over: what waits for its turn is not begun any more, what was begun is finished.
-    pub fn close(&self) {
-        self.places.close();
+    /// Discards the requests that have not started, because the connection has closed. Running requests continue.
+    pub(crate) fn close(&self) {
+        self.slots.close();
     }
 
     fn serve(&self, number: u64, message: Message, credit: Credit) {
-        let (places, service, peer) = (Arc::clone(&self.places), Arc::clone(&self.service), self.peer);
+        let (slots, service, peer) = (Arc::clone(&self.slots), Arc::clone(&self.service), self.peer);
         let (connection, version) = (Arc::clone(&self.connection), self.version);
         let serving = async move {
-            let Ok(place) = places.acquire_owned().await else {
+            let Ok(slot) = slots.acquire_owned().await else {
                 return;
             };
-            let mut debt = Debt {
+            let mut guard = ReplyGuard {
                 connection,
                 number,
-                turn: Some(Turn {
+                permit: Some(ServingPermit {
                     _credit: credit,
-                    _place: place,
+                    _slot: slot,
                 }),
             };
             let reply = service.serve_versioned(peer, version, message).await;
-            debt.pay(reply);
+            guard.reply(reply);
         };
         self.connection.env.spawner.spawn("serve", Box::pin(serving));
     }
@@ -79,15 +79,16 @@ impl Receive for Serving {
     }
 }
 
-/// An answer that is owed. Paid or not, the peer is told: a service that panics must not leave a caller waiting.
-struct Debt {
+/// Guarantees a response to a request. If dropped without a reply, it sends a failure, so that a panicking service does
+/// not leave the caller waiting.
+struct ReplyGuard {
     connection: Arc<Connection>,
     number: u64,
-    turn: Option<Turn>,
+    permit: Option<ServingPermit>,
 }
 
-impl Debt {
-    fn pay(&mut self, reply: Message) {
+impl ReplyGuard {
+    fn reply(&mut self, reply: Message) {
         let (number, bytes) = (self.number, reply.size_bytes());
         let limit = self.connection.lane.message_max_bytes();
         self.send(if bytes > limit {
@@ -102,13 +103,13 @@ impl Debt {
     }
 
     fn send(&mut self, frame: Frame) {
-        if let Some(turn) = self.turn.take() {
-            self.connection.send(frame, Some(turn));
+        if let Some(permit) = self.permit.take() {
+            self.connection.send(frame, Some(permit));
         }
     }
 }
 
-impl Drop for Debt {
+impl Drop for ReplyGuard {
     fn drop(&mut self) {
         self.send(Frame::Failed { number: self.number });
     }

@@ -1,8 +1,8 @@
-//! TLS between nodes: version 1.3, raw public keys (RFC 7250) in place of certificates.
+//! TLS 1.3 between nodes, with raw public keys (RFC 7250) instead of certificates.
 //!
-//! A node's public key is its name, so there is nothing for a certificate to say: no issuer, no validity, no X.509 to
-//! parse. The side that dials accepts exactly the key of the peer it wants; the side that listens accepts any key, for who
-//! belongs to the cluster is shown by the hello that follows. Either way the key must sign the handshake.
+//! A node's public key is its ID, so there is no need for issuers, validity periods or X.509 parsing. The dialer
+//! accepts only the key of the expected peer. The listener accepts any key, because the hello that follows proves
+//! membership. In both cases, the key must sign the handshake.
 
 use std::sync::Arc;
 
@@ -24,11 +24,11 @@ use rustls::{
 use crate::PeerId;
 use crate::identity::Identity;
 
-/// What precedes the 32 bytes of an ed25519 key in its SubjectPublicKeyInfo (RFC 8410).
+/// The bytes that precede an ed25519 key in its SubjectPublicKeyInfo (RFC 8410).
 const SPKI_PREFIX: [u8; 12] = [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];
 
-/// What two nodes may speak with each other after the handshake, newest first: they agree by ALPN (RFC 7301). Released nodes
-/// that do not say anything speak 7.
+/// The supported link versions, newest first, which are negotiated by ALPN (RFC 7301). Releases without ALPN use
+/// version 7.
 const VERSIONS: [(u16, &[u8]); 10] = [
     (16, b"trellis/16"),
     (15, b"trellis/15"),
@@ -42,13 +42,13 @@ const VERSIONS: [(u16, &[u8]); 10] = [
     (7, b"trellis/7"),
 ];
 
-/// What a machine says that is no node yet and has an invitation.
-const JOINS: &[u8] = b"trellis-join";
+/// The protocol of a machine that has an invitation and wants to join.
+const JOIN_PROTOCOL: &[u8] = b"trellis-join";
 
 /// The protocol of a node that has the cluster secret and is looking for its cluster.
-const DISCOVERS: &[u8] = b"trellis-discover";
+const DISCOVERY_PROTOCOL: &[u8] = b"trellis-discover";
 
-/// Plaintext bytes that a session encrypts ahead of the socket, which is the size of one write to it.
+/// The maximum number of bytes that a session buffers for the socket, and therefore the size of one write.
 const ENCRYPTED_AHEAD_MAX_BYTES: usize = 256 * 1024;
 
 /// This node's side of every TLS handshake.
@@ -58,13 +58,13 @@ pub(crate) struct Credentials {
 }
 
 impl Credentials {
-    pub fn new(identity: &Identity) -> Self {
+    pub(crate) fn new(identity: &Identity) -> Self {
         let provider = Arc::new(provider());
         let private_key = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(identity.pkcs8().to_vec()));
         let signer = provider
             .key_provider
             .load_private_key(private_key)
-            .expect("an identity holds a key ring made");
+            .expect("an identity holds a valid key");
         let public_key = CertificateDer::from(encode_key(identity.peer_id()));
         Self {
             provider,
@@ -72,20 +72,20 @@ impl Credentials {
         }
     }
 
-    /// How to dial `peer`, and nobody else.
-    pub fn dial(&self, peer: PeerId) -> ClientConfig {
+    /// The client configuration that accepts only the key of `peer`.
+    pub(crate) fn dial(&self, peer: PeerId) -> ClientConfig {
         self.client(Some(peer))
     }
 
-    /// How to dial a node whose key is not known yet. The hello that follows authenticates it.
+    /// The client configuration for a node whose key is not known yet. The hello that follows authenticates the node.
     pub(crate) fn discover(&self) -> ClientConfig {
         let mut config = self.client(None);
-        config.alpn_protocols = vec![DISCOVERS.to_vec()];
+        config.alpn_protocols = vec![DISCOVERY_PROTOCOL.to_vec()];
         config
     }
 
     fn client(&self, peer: Option<PeerId>) -> ClientConfig {
-        let verifier = Expected {
+        let verifier = ExpectedKey {
             peer,
             algorithms: self.provider.signature_verification_algorithms,
         };
@@ -95,22 +95,23 @@ impl Credentials {
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier))
             .with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(Arc::clone(&self.key))));
-        // Every connection proves itself again; a ticket would outlive a change of membership.
+        // Every connection must authenticate from scratch, because a session ticket could outlive a change of
+        // membership.
         config.resumption = Resumption::disabled();
         config.enable_sni = false;
         config.alpn_protocols = offered();
         config
     }
 
-    /// How to dial `host` with an invitation.
-    pub fn join(&self, host: PeerId) -> ClientConfig {
+    /// The client configuration for a join request to `host`.
+    pub(crate) fn join(&self, host: PeerId) -> ClientConfig {
         let mut config = self.dial(host);
-        config.alpn_protocols = vec![JOINS.to_vec()];
+        config.alpn_protocols = vec![JOIN_PROTOCOL.to_vec()];
         config
     }
 
-    /// How to answer any peer that has a key.
-    pub fn listen(&self) -> ServerConfig {
+    /// The server configuration, which accepts any ed25519 key.
+    pub(crate) fn listen(&self) -> ServerConfig {
         let verifier = AnyKey {
             algorithms: self.provider.signature_verification_algorithms,
         };
@@ -121,7 +122,9 @@ impl Credentials {
             .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(Arc::clone(&self.key))));
         config.send_tls13_tickets = 0;
         config.alpn_protocols = offered();
-        config.alpn_protocols.extend([JOINS.to_vec(), DISCOVERS.to_vec()]);
+        config
+            .alpn_protocols
+            .extend([JOIN_PROTOCOL.to_vec(), DISCOVERY_PROTOCOL.to_vec()]);
         config
     }
 }
@@ -130,38 +133,38 @@ fn offered() -> Vec<Vec<u8>> {
     VERSIONS.iter().map(|(_, name)| name.to_vec()).collect()
 }
 
-/// Whether the side that dials is no node yet.
-pub(crate) fn joins(alpn: Option<&[u8]>) -> bool {
-    alpn == Some(JOINS)
+/// Whether the dialer selected the join protocol.
+pub(crate) fn is_join(alpn: Option<&[u8]>) -> bool {
+    alpn == Some(JOIN_PROTOCOL)
 }
 
-/// Whether the side that dials is looking for its cluster.
-pub(crate) fn discovers(alpn: Option<&[u8]>) -> bool {
-    alpn == Some(DISCOVERS)
+/// Whether the dialer selected the discovery protocol.
+pub(crate) fn is_discovery(alpn: Option<&[u8]>) -> bool {
+    alpn == Some(DISCOVERY_PROTOCOL)
 }
 
-/// The version that both sides of a session know.
-pub(crate) fn agreed(alpn: Option<&[u8]>) -> u16 {
+/// The link version that ALPN selected.
+pub(crate) fn negotiated_version(alpn: Option<&[u8]>) -> u16 {
     let known = VERSIONS.iter().find(|(_, name)| Some(*name) == alpn);
     known.map_or(7, |(version, _)| *version)
 }
 
-/// The name that TLS asks for and that raw public keys do not need.
+/// A placeholder server name. The rustls API requires one, but raw public keys do not use it.
 pub(crate) fn server_name() -> ServerName<'static> {
-    ServerName::try_from("trellis").expect("a plain word is a host name")
+    ServerName::try_from("trellis").expect("a single label is a valid host name")
 }
 
-/// Lets a session encrypt enough ahead that a block takes few system calls.
-pub(crate) fn widen<S: rustls::SideData>(session: &mut rustls::ConnectionCommon<S>) {
+/// Enlarges a session's send buffer, so that a block needs few system calls.
+pub(crate) fn enlarge_buffer<S: rustls::SideData>(session: &mut rustls::ConnectionCommon<S>) {
     session.set_buffer_limit(Some(ENCRYPTED_AHEAD_MAX_BYTES));
 }
 
-/// The key of the other side of a session that is set up.
+/// The other side's key in an established session.
 pub(crate) fn peer_of(certificates: Option<&[CertificateDer<'_>]>) -> Option<PeerId> {
     decode_key(certificates?.first()?)
 }
 
-/// AES-128 before the others: it is the fastest where the processor knows AES, and links are what blocks wait for.
+/// Prefers AES-128, which is the fastest cipher on CPUs with AES instructions. Peer connections limit block throughput.
 fn provider() -> CryptoProvider {
     let mut provider = ring::default_provider();
     provider.cipher_suites = vec![
@@ -190,25 +193,25 @@ fn verify_signature(
     verify_tls13_signature_with_raw_key(message, &key, signature, algorithms)
 }
 
-/// TLS 1.2 is not offered; were it ever reached, its signatures are worth nothing.
-fn refuse_tls12() -> Result<HandshakeSignatureValid, Error> {
+/// Rejects a TLS 1.2 signature. This should be unreachable, because TLS 1.2 is not offered.
+fn reject_tls12() -> Result<HandshakeSignatureValid, Error> {
     Err(Error::General("peer connections require TLS 1.3".into()))
 }
 
-/// The side that was dialed shows the key of another node than the one that was looked for. It did not have to prove that it has
-/// the key, so this is for people to read, and nothing is decided by it.
+/// The dialed node presented a different key than expected. It has not proved that it owns the key, so the key must be
+/// used only for diagnostics.
 #[derive(Debug, thiserror::Error)]
 #[error("unexpected node key: {0}")]
-pub(crate) struct AnotherKey(pub(crate) PeerId);
+pub(crate) struct UnexpectedKey(pub(crate) PeerId);
 
 /// Accepts one key, or any key if none is given.
 #[derive(Debug)]
-struct Expected {
+struct ExpectedKey {
     peer: Option<PeerId>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-impl ServerCertVerifier for Expected {
+impl ServerCertVerifier for ExpectedKey {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -219,7 +222,7 @@ impl ServerCertVerifier for Expected {
     ) -> Result<ServerCertVerified, Error> {
         match decode_key(end_entity) {
             Some(peer) if self.peer.is_none_or(|expected| expected == peer) => Ok(ServerCertVerified::assertion()),
-            Some(other) => Err(CertificateError::Other(OtherError(Arc::new(AnotherKey(other)))).into()),
+            Some(other) => Err(CertificateError::Other(OtherError(Arc::new(UnexpectedKey(other)))).into()),
             None => Err(CertificateError::ApplicationVerificationFailure.into()),
         }
     }
@@ -230,7 +233,7 @@ impl ServerCertVerifier for Expected {
         _key: &CertificateDer<'_>,
         _signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        refuse_tls12()
+        reject_tls12()
     }
 
     fn verify_tls13_signature(
@@ -251,7 +254,7 @@ impl ServerCertVerifier for Expected {
     }
 }
 
-/// Accepts every key of the right kind.
+/// Accepts any ed25519 key.
 #[derive(Debug)]
 struct AnyKey {
     algorithms: WebPkiSupportedAlgorithms,
@@ -280,7 +283,7 @@ impl ClientCertVerifier for AnyKey {
         _key: &CertificateDer<'_>,
         _signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        refuse_tls12()
+        reject_tls12()
     }
 
     fn verify_tls13_signature(

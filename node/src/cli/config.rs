@@ -9,7 +9,7 @@ use serde_json::json;
 
 use trellis_admin::Client;
 use trellis_admin::layout::LayoutReport;
-use trellis_cluster::first_layout::Beginning;
+use trellis_cluster::first_layout::FirstLayoutState;
 use trellis_cluster::folder::NodeName;
 use trellis_config::{
     ConfigFile, Generated, Generation, HostsGeneration, InitialLayout, generate_for_hosts_with, generate_with,
@@ -21,13 +21,13 @@ use trellis_storage::is_locked;
 
 use super::CliResult;
 use super::running::runtime;
-use super::terminal::asking::{CONFIG_VARIABLE, config_file};
+use super::terminal::admin::{CONFIG_VARIABLE, config_file};
 use super::terminal::output::{bytes, counted, note, print, quoted};
 use crate::start::preflight;
 use crate::start::server::Listeners;
 
-/// Where nodes on machines of their own listen.
-const EVERYWHERE: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
+/// The listen address of nodes that run on separate machines.
+const ALL_INTERFACES: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 const S3_PORT: u16 = 3900;
 const LINKS_PORT: u16 = 3901;
 
@@ -136,15 +136,15 @@ impl Check {
     async fn run(self) -> CliResult {
         let (env, argument) = (Env::real(), config_file(self.file.as_deref()));
         let (ConfigFile { node: config, k2v, .. }, file) = ConfigFile::load_optional(argument)?;
-        let mut fit = preflight::look(env.clock.wall_us(), &config, file)?;
+        let mut report = preflight::run(env.clock.wall_us(), &config, file)?;
         let is_running = is_locked(&config.data_folder);
         if !is_running {
-            fit.warnings.extend(preflight::look_into_rows(&config)?);
+            report.warnings.extend(preflight::check_row_store(&config)?);
             Listeners::open_with_k2v(&config, &k2v).await?;
         }
-        let (layout, name) = (&config.initial_layout, fit.name);
-        let room = config.block_folder.iter().map(|folder| folder.capacity.0);
-        let room = room.fold(0, u64::saturating_add);
+        let (layout, name) = (&config.initial_layout, report.name);
+        let capacity = config.block_folder.iter().map(|folder| folder.capacity.0);
+        let capacity = capacity.fold(0, u64::saturating_add);
         let (nodes, replicas, partitions) = (layout.nodes.len(), layout.replication_factor, layout.partitions);
         let current = match is_running {
             true => current_layout(&config.data_folder).await,
@@ -155,14 +155,14 @@ impl Check {
                 "version": layout.version, "nodes": layout.roles.len(), "replication_factor": layout.replication_factor,
             })),
             "id": name, "nodes": nodes, "replication_factor": replicas, "partitions": partitions,
-            "block_folders_bytes": (room > 0).then_some(room), "running": is_running, "warnings": fit.warnings,
+            "block_folders_bytes": (capacity > 0).then_some(capacity), "running": is_running, "warnings": report.warnings,
         });
         print(self.json, &checked, || {
-            let disks = match room {
+            let disks = match capacity {
                 0 => String::new(),
-                room => format!(
-                    "; its block directories have a total capacity of {} ({room} bytes)",
-                    bytes(room)
+                capacity => format!(
+                    "; its block directories have a total capacity of {} ({capacity} bytes)",
+                    bytes(capacity)
                 ),
             };
             let cluster = match &current {
@@ -174,7 +174,7 @@ impl Check {
                     );
                     format!("the cluster has {size} (layout {})", current.version)
                 }
-                None => initial(layout, name, fit.beginning),
+                None => initial(layout, name, report.beginning),
             };
             let option = argument
                 .map(|file| format!(" --config {}", quoted(file)))
@@ -187,7 +187,8 @@ impl Check {
             format!("{file} is valid: {cluster}{disks}\n{next}")
         })?;
         if !self.json {
-            fit.warnings
+            report
+                .warnings
                 .iter()
                 .for_each(|warning| note(format!("warning: {warning}")));
         }
@@ -209,14 +210,14 @@ fn size(nodes: usize, replicas: u8, partitions: u64) -> String {
 }
 
 /// Describes the initial layout. Its size is shown only where it cannot have been superseded by a later layout.
-fn initial(layout: &InitialLayout, name: NodeName, beginning: Beginning) -> String {
+fn initial(layout: &InitialLayout, name: NodeName, beginning: FirstLayoutState) -> String {
     let corrected = match beginning {
-        Beginning::Same => {
+        FirstLayoutState::Same => {
             return "the node will start with its stored layout, which `trellis layout show` prints once it is running"
                 .to_owned();
         }
-        Beginning::Corrected => "; initial_layout replaces the previous one, because no data is stored yet",
-        Beginning::New => "",
+        FirstLayoutState::Corrected => "; initial_layout replaces the previous one, because no data is stored yet",
+        FirstLayoutState::New => "",
     };
     match layout.nodes.iter().find(|node| node.id == name) {
         Some(node) => format!(
@@ -259,8 +260,8 @@ impl Generate {
                 &HostsGeneration {
                     hosts: self.hosts,
                     folder,
-                    s3: SocketAddr::new(EVERYWHERE, S3_PORT),
-                    links: SocketAddr::new(EVERYWHERE, LINKS_PORT),
+                    s3: SocketAddr::new(ALL_INTERFACES, S3_PORT),
+                    links: SocketAddr::new(ALL_INTERFACES, LINKS_PORT),
                 },
                 self.partitions,
             ),

@@ -9,8 +9,8 @@ use trellis_s3api::query::{Filter, InvalidQuery};
 
 use super::CliResult;
 use super::bucket::path_part;
-use super::terminal::asking::Asking;
-use super::terminal::output::{bytes, moment};
+use super::terminal::admin::AdminArgs;
+use super::terminal::output::{bytes, utc_time};
 
 /// Find objects by tags, user metadata, content type, size and modification time.
 ///
@@ -49,7 +49,7 @@ pub(super) struct Find {
     #[arg(long, conflicts_with_all = ["json", "long"])]
     print0: bool,
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 impl Find {
@@ -63,7 +63,7 @@ impl Find {
             limit: self.limit.map(NonZeroUsize::get),
             cursor: None,
         };
-        self.asking.ask(async |mut node| {
+        self.admin.with_node(async |mut node| {
             loop {
                 let page: SearchResults = node.post(&path, &request).await?;
                 match self.print(&page.objects) {
@@ -82,7 +82,7 @@ impl Find {
     fn print(&self, objects: &[SearchMatch]) -> io::Result<()> {
         let mut out = BufWriter::new(io::stdout().lock());
         for object in objects {
-            if self.asking.is_json() {
+            if self.admin.is_json() {
                 writeln!(out, "{}", serde_json::to_string(object)?)?;
             } else if self.print0 && object.key.contains('\0') {
                 let message = format!(
@@ -93,7 +93,7 @@ impl Find {
             } else if self.print0 {
                 write!(out, "{}\0", object.key)?;
             } else if self.long {
-                let (modified, size) = (moment(object.modified_ms), bytes(object.size));
+                let (modified, size) = (utc_time(object.modified_ms), bytes(object.size));
                 writeln!(out, "{modified}  {size:>10}  {}", printable(&object.key))?;
             } else {
                 writeln!(out, "{}", printable(&object.key))?;

@@ -1,7 +1,7 @@
-//! The command line: one file per command, each of which parses, calls and prints.
+//! The command line. Each command parses its arguments, starts a node or calls the admin API, and prints the result.
 //!
-//! Results go to the standard output, what went wrong and the log to the standard error. Exit codes: 0 done, 1 it did
-//! not work, 2 the command line cannot be understood; `trellis status` and `trellis wait` have more.
+//! Results go to standard output; errors, warnings and the log go to standard error. The exit code is 0 on success, 1
+//! on failure and 2 for an invalid command line. Commands with further codes list them in their help.
 
 mod apply;
 mod bucket;
@@ -29,7 +29,7 @@ use clap::{Parser, Subcommand};
 use completions::man;
 use credentials::{key, secret, token};
 use running::{dev, server};
-use terminal::output::{Exit, say_error};
+use terminal::output::{Exit, print_error};
 use terminal::wait;
 
 /// A self-hosted, geo-distributed, S3-compatible object store.
@@ -85,7 +85,7 @@ enum Command {
     Man(man::Man),
 }
 
-/// What a command ends with: anything that says in a paragraph what is wrong and what to do next.
+/// The result of a command. An error's message states the problem and the next step.
 type CliResult = Result<(), Box<dyn std::error::Error + Send + Sync>>;
 
 /// Runs the command line of this process.
@@ -120,7 +120,7 @@ pub fn run() -> ExitCode {
         Err(error) => match error.downcast_ref() {
             Some(Exit(code)) => ExitCode::from(*code),
             None => {
-                say_error(&*error);
+                print_error(&*error);
                 ExitCode::FAILURE
             }
         },

@@ -1,12 +1,12 @@
-//! What people call the nodes: by their zone, and by their machine where several share a zone, or have none.
+//! Human-readable names of nodes: the zone, with the host name if several nodes share the zone or the node has none.
 
 use std::collections::BTreeMap;
 
-use trellis_admin::{Client, ClientError, NodeStatus, Refused, names};
+use trellis_admin::{AdminError, Client, ClientError, NodeStatus, names};
 
 use super::terminal::output::short;
 
-/// Names by the ids of the nodes. One that has none of its own is called by its id.
+/// The names of nodes, by ID. A node without a unique name has no entry.
 pub(super) struct Names<'a>(BTreeMap<&'a str, String>);
 
 impl<'a> Names<'a> {
@@ -19,18 +19,18 @@ impl<'a> Names<'a> {
         )
     }
 
-    /// Who is called so.
+    /// The ID of the node with this name.
     fn find(&self, name: &str) -> Option<&'a str> {
         let mut names = self.0.iter();
         names.find(|(_, other)| *other == name).map(|(id, _)| *id)
     }
 
-    /// Its name.
+    /// The name of a node, or its short ID if it has none.
     pub(super) fn name<'b>(&'b self, id: &'b str) -> &'b str {
         self.0.get(id).map_or_else(|| short(id), String::as_str)
     }
 
-    /// Its name, and the id that commands take.
+    /// The name of a node with its short ID, which commands accept.
     pub(super) fn with_id(&self, id: &str) -> String {
         match self.0.get(id) {
             Some(name) => format!("{name} ({})", short(id)),
@@ -39,14 +39,14 @@ impl<'a> Names<'a> {
     }
 }
 
-/// The id of the node that is called so. What is the beginning of an id, or no name, is left for the node to understand.
+/// Resolves a node name to its ID. An ID prefix or an unknown name is returned unchanged, for the admin API to resolve.
 pub(super) async fn id_of(node: &mut Client, called: String) -> Result<String, ClientError> {
     let nodes: Vec<NodeStatus> = node.get("/v1/nodes").await?;
-    Ok(meant(&nodes, &called)?.unwrap_or(called))
+    Ok(resolve(&nodes, &called)?.unwrap_or(called))
 }
 
-/// The id of the only node that has this name, zone, machine or tag; none if it is the beginning of an id, or nothing.
-fn meant(nodes: &[NodeStatus], called: &str) -> Result<Option<String>, Refused> {
+/// The ID of the only node with this name, zone, host name or tag. `None` for an ID prefix, or if no node matches.
+fn resolve(nodes: &[NodeStatus], called: &str) -> Result<Option<String>, AdminError> {
     if nodes.iter().any(|node| node.id.starts_with(called)) {
         return Ok(None);
     }
@@ -57,17 +57,17 @@ fn meant(nodes: &[NodeStatus], called: &str) -> Result<Option<String>, Refused> 
     let is_called = |node: &&NodeStatus| {
         node.zone == called || node.host.as_deref() == Some(called) || node.tags.iter().any(|tag| tag == called)
     };
-    let meant: Vec<&str> = nodes.iter().filter(is_called).map(|node| node.id.as_str()).collect();
-    match meant[..] {
+    let resolve: Vec<&str> = nodes.iter().filter(is_called).map(|node| node.id.as_str()).collect();
+    match resolve[..] {
         [] => Ok(None),
         [id] => Ok(Some(id.to_owned())),
         _ => {
-            let all: Vec<String> = meant.into_iter().map(|id| names.with_id(id)).collect();
+            let all: Vec<String> = resolve.into_iter().map(|id| names.with_id(id)).collect();
             let message = format!(
                 "{called} is ambiguous and could mean {}; specify the node by its ID",
                 all.join(" or ")
             );
-            Err(Refused { status: 400, message })
+            Err(AdminError { status: 400, message })
         }
     }
 }
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_are_called_by_what_tells_them_apart() {
+    fn nodes_get_the_shortest_unique_name() {
         let nodes = [
             node("1", NodeRole::Storage, "garden", Some("pi")),
             node("2", NodeRole::Storage, "home", Some("nas")),
@@ -114,12 +114,12 @@ mod tests {
         let called = ["1", "2", "3", "4", "6", "7"].map(|id| names.name(id));
         assert_eq!(called, ["garden/pi", "home/nas", "home/desk", "4", "new", "7"]);
         assert_eq!(names.with_id("6"), "new (6)");
-        assert_eq!(names.with_id("8"), "8", "a zone is called so too");
+        assert_eq!(names.with_id("8"), "8", "the host name is also a zone");
         assert_eq!((names.find("home/nas"), names.find("home")), (Some("2"), None));
         let names = Names::of(&nodes[..4]);
         assert_eq!((names.name("1"), names.find("garden")), ("garden", Some("1")));
-        let id = |called| meant(&nodes, called).map_err(|refused| refused.message);
-        assert_eq!(id("desk"), Ok(Some("3".to_owned())), "its machine is enough");
+        let id = |called| resolve(&nodes, called).map_err(|refused| refused.message);
+        assert_eq!(id("desk"), Ok(Some("3".to_owned())), "the host name is sufficient");
         assert_eq!((id("4"), id("moon")), (Ok(None), Ok(None)));
         assert_eq!(
             id("garden"),

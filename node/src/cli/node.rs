@@ -16,7 +16,7 @@ use super::layout::stage;
 use super::names::id_of;
 use super::running::runtime;
 use super::status::state;
-use super::terminal::asking::{Asking, DATA_VARIABLE};
+use super::terminal::admin::{AdminArgs, DATA_VARIABLE};
 use super::terminal::output::{bytes, note, print, quoted, short, table};
 
 /// Create, list, connect, replace and forget nodes, and confirm the date of a single node.
@@ -54,7 +54,7 @@ pub(super) struct Id {
 #[command(after_help = "Example:\n  trellis node list --data /var/lib/trellis")]
 pub(super) struct List {
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 /// Give a running node the address of another node with the same cluster secret. The address spreads to all nodes.
@@ -66,9 +66,9 @@ Example:
 pub(super) struct Connect {
     /// The output of `trellis node id` on the other node, and its peer address.
     #[arg(value_name = "ID@HOST:PORT")]
-    place: Introduced,
+    place: NodeAddress,
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 /// Stage the replacement of a node. The new node inherits its zone, capacity and tags.
@@ -88,7 +88,7 @@ pub(super) struct Replace {
     /// The new node, which must not have a role: its ID, a unique prefix of its ID, or its name.
     new: String,
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 /// Remove a decommissioned node from the node lists of the cluster.
@@ -104,7 +104,7 @@ pub(super) struct Forget {
     /// The node to forget: its ID, a unique prefix of its ID, or its name in `trellis status`.
     node: String,
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 /// Confirm the date of a single node after its clock has jumped.
@@ -119,20 +119,20 @@ pub(super) struct ConfirmDate {
     #[arg(value_name = "YYYY-MM-DD")]
     date: String,
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 /// A node and its address.
 #[derive(Debug, Clone)]
-struct Introduced {
+struct NodeAddress {
     id: NodeName,
     address: String,
 }
 
-/// Not what it should be.
+/// The argument is not of the form `ID@HOST:PORT`.
 #[derive(Debug, thiserror::Error)]
 #[error("expected ID@HOST:PORT, where ID is the output of `trellis node id` on that node")]
-struct NotIntroduced;
+struct InvalidNodeAddress;
 
 #[derive(Debug, Args)]
 struct FolderArgs {
@@ -160,30 +160,30 @@ impl Node {
                 place.print(NodeFolder::open_or_create(&place.data, &Env::real())?.name())
             }
             Node::Id(Id { place }) => place.print(read_name(&place.data)?),
-            Node::List(List { asking }) => asking.ask(async |mut node| {
+            Node::List(List { admin }) => admin.with_node(async |mut node| {
                 let nodes: Vec<NodeStatus> = node.get("/v1/nodes").await?;
-                asking.print(&nodes, |nodes| node_table(nodes))
+                admin.print(&nodes, |nodes| node_table(nodes))
             }),
-            Node::Replace(Replace { old, new, asking }) => stage(&asking, Change::Replace { old, new }),
-            Node::Forget(Forget { node: old, asking }) => asking.ask(async |mut node| {
+            Node::Replace(Replace { old, new, admin }) => stage(&admin, Change::Replace { old, new }),
+            Node::Forget(Forget { node: old, admin }) => admin.with_node(async |mut node| {
                 let old = id_of(&mut node, old).await?;
                 let forgotten: ForgottenNode = node.post("/v1/nodes/forget", &ForgetNode { node: old }).await?;
-                asking.print(&forgotten, said_of_forgotten)
+                admin.print(&forgotten, format_forgotten)
             }),
-            Node::ConfirmDate(ConfirmDate { date, asking }) => asking.ask(async |mut node| {
+            Node::ConfirmDate(ConfirmDate { date, admin }) => admin.with_node(async |mut node| {
                 let confirmed: ConfirmedDate = node.post("/v1/clock/confirm", &ConfirmedDate { date }).await?;
-                asking.print(&confirmed, |confirmed| {
+                admin.print(&confirmed, |confirmed| {
                     format!(
                         "confirmed the date {}; expiry and garbage collection are enabled",
                         confirmed.date
                     )
                 })
             }),
-            Node::Connect(Connect { place, asking }) => asking.ask(async |mut node| {
-                let Introduced { id, address } = place;
+            Node::Connect(Connect { place, admin }) => admin.with_node(async |mut node| {
+                let NodeAddress { id, address } = place;
                 let added: NewNode = node.post("/v1/nodes", &NewNode { id, address }).await?;
-                asking.print(&added, |added| {
-                    let list = format!("trellis node list{}", asking.options());
+                admin.print(&added, |added| {
+                    let list = format!("trellis node list{}", admin.options());
                     format!("connecting to the node at {}; `{list}` shows the result", added.address)
                 })
             }),
@@ -191,23 +191,23 @@ impl Node {
     }
 }
 
-impl FromStr for Introduced {
-    type Err = NotIntroduced;
+impl FromStr for NodeAddress {
+    type Err = InvalidNodeAddress;
 
-    fn from_str(text: &str) -> Result<Self, NotIntroduced> {
-        let (id, address) = text.split_once('@').ok_or(NotIntroduced)?;
-        let id = id.parse().map_err(|_| NotIntroduced)?;
+    fn from_str(text: &str) -> Result<Self, InvalidNodeAddress> {
+        let (id, address) = text.split_once('@').ok_or(InvalidNodeAddress)?;
+        let id = id.parse().map_err(|_| InvalidNodeAddress)?;
         let address = Some(address)
             .filter(|address| is_address(address))
-            .ok_or(NotIntroduced)?;
-        Ok(Introduced {
+            .ok_or(InvalidNodeAddress)?;
+        Ok(NodeAddress {
             id,
             address: address.to_owned(),
         })
     }
 }
 
-fn said_of_forgotten(forgotten: &ForgottenNode) -> String {
+fn format_forgotten(forgotten: &ForgottenNode) -> String {
     let id = short(&forgotten.id);
     let done = match forgotten.was_known {
         true => format!("node {id} is forgotten: the other nodes no longer connect to it"),

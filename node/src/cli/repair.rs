@@ -10,12 +10,12 @@ use trellis_cluster::folder::NodeFolder;
 use trellis_cluster::{
     AffectedBucket, AffectedRange, LossReport, LostObject, LostObjects, Worker, WorkerReport, WorkerState,
 };
-use trellis_storage::{Losing, give_up};
+use trellis_storage::{AllowedLoss, declare_block_directory_lost};
 
 use super::CliResult;
-use super::terminal::asking::Asking;
+use super::terminal::admin::AdminArgs;
 use super::terminal::output::{bytes, quoted, span};
-use super::terminal::progress::{HowFar, POLL, Progress};
+use super::terminal::progress::{POLL, Progress, Step};
 
 const INCOMPLETE: &str =
     "This report is incomplete, because the recovery from a forced layout is in progress; see `trellis status`.";
@@ -38,7 +38,7 @@ pub(super) enum Repair {
 )]
 pub(super) struct Compare {
     #[command(flatten)]
-    how: How,
+    options: RunOptions,
 }
 
 /// Verify every block of this node against its hash, at full speed, and replace corrupt blocks from other replicas.
@@ -48,7 +48,7 @@ pub(super) struct Compare {
 )]
 pub(super) struct Scrub {
     #[command(flatten)]
-    how: How,
+    options: RunOptions,
 }
 
 /// List the objects and incomplete multipart uploads that need a block which no node has. They still appear in
@@ -63,18 +63,18 @@ Examples:
   trellis repair lost --json | jq -r '.objects[] | [.bucket, .key] | @tsv'")]
 pub(super) struct LostList {
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 impl LostList {
     fn run(self) -> CliResult {
-        let asking = self.asking;
-        asking.ask(async |mut node| {
+        let admin = self.admin;
+        admin.with_node(async |mut node| {
             let report: LossReport = node.get("/v1/lost").await?;
-            asking.print(&report, |report| {
-                let (missing, affected) = (missing_for_people(report), affected_for_people(report));
+            admin.print(&report, |report| {
+                let (missing, affected) = (format_missing(report), format_affected(report));
                 let incomplete = report.is_incomplete.then(|| INCOMPLETE.to_owned());
-                let sections = [Some(lost_for_people(&report.blocks)), missing, affected, incomplete];
+                let sections = [Some(format_lost(&report.blocks)), missing, affected, incomplete];
                 sections.into_iter().flatten().collect::<Vec<_>>().join("\n\n")
             })
         })
@@ -91,22 +91,22 @@ impl LostList {
 )]
 pub(super) struct Reconcile {
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 impl Reconcile {
     fn run(self) -> CliResult {
-        let asking = self.asking;
-        asking.ask(async |mut node| {
+        let admin = self.admin;
+        admin.with_node(async |mut node| {
             let (): () = node.post("/v1/repair/reconcile", &()).await?;
-            asking.print(&Begun { begun: "reconcile" }, |_| {
-                format!("started; `trellis status{}` shows the progress", asking.options())
+            admin.print(&StartedOutput { begun: "reconcile" }, |_| {
+                format!("started; `trellis status{}` shows the progress", admin.options())
             })
         })
     }
 }
 
-fn lost_for_people(lost: &LostObjects) -> String {
+fn format_lost(lost: &LostObjects) -> String {
     if lost.objects.is_empty() {
         return "no objects with lost blocks are known".to_owned();
     }
@@ -125,7 +125,7 @@ fn lost_for_people(lost: &LostObjects) -> String {
     lines.join("\n")
 }
 
-fn missing_for_people(report: &LossReport) -> Option<String> {
+fn format_missing(report: &LossReport) -> Option<String> {
     if report.missing.is_empty() && !report.missing_is_truncated {
         return None;
     }
@@ -144,7 +144,7 @@ fn missing_for_people(report: &LossReport) -> Option<String> {
     Some(lines.join("\n"))
 }
 
-fn affected_for_people(report: &LossReport) -> Option<String> {
+fn format_affected(report: &LossReport) -> Option<String> {
     let mut lines: Vec<String> = report.affected_buckets.iter().flat_map(affected_parts).collect();
     if !lines.is_empty() {
         let heading =
@@ -217,20 +217,20 @@ pub(super) struct Discard {
     #[arg(long, value_name = "ID")]
     version_id: String,
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 impl Discard {
     fn run(self) -> CliResult {
-        let (asking, bucket, key, version_id) = (self.asking, self.bucket, self.key, self.version_id);
+        let (admin, bucket, key, version_id) = (self.admin, self.bucket, self.key, self.version_id);
         let request = DiscardVersion {
             bucket,
             key,
             version_id,
         };
-        asking.ask(async |mut node| {
+        admin.with_node(async |mut node| {
             let (): () = node.post("/v1/repair/discard", &request).await?;
-            asking.print(&request, |done| {
+            admin.print(&request, |done| {
                 format!(
                     "discarded version {} of s3://{}/{}",
                     done.version_id, done.bucket, done.key
@@ -241,12 +241,12 @@ impl Discard {
 }
 
 #[derive(Debug, Args)]
-struct How {
+struct RunOptions {
     /// Wait until the repair has finished, and show its progress. Interrupting the command does not stop the repair.
     #[arg(long)]
     wait: bool,
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 /// Declare a block directory and all its blocks lost, so that the node can start without it. The node must be stopped.
@@ -264,17 +264,21 @@ pub(super) struct ReplaceFolder {
     #[arg(long)]
     lost: bool,
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 impl ReplaceFolder {
     fn run(&self) -> CliResult {
-        let data = self.asking.folder()?;
-        // The lock says that the node does not run.
+        let data = self.admin.folder()?;
+        // Holding the lock ensures that the node is not running.
         let _locked = NodeFolder::open(&data)?;
-        let losing = if self.lost { Losing::Blocks } else { Losing::Nothing };
-        let id = give_up(&data, &self.path, losing)?;
-        self.asking.print(&id, |id| {
+        let losing = if self.lost {
+            AllowedLoss::Blocks
+        } else {
+            AllowedLoss::Nothing
+        };
+        let id = declare_block_directory_lost(&data, &self.path, losing)?;
+        self.admin.print(&id, |id| {
             format!(
                 "{} (directory {id}) was declared lost. Start the node with an empty directory at that path, or \
                  remove the path from the configuration; `trellis status` shows when all blocks have been copied again",
@@ -284,41 +288,41 @@ impl ReplaceFolder {
     }
 }
 
-/// What is printed where nobody waits.
+/// The JSON output without `--wait`.
 #[derive(Serialize)]
-struct Begun {
+struct StartedOutput {
     begun: &'static str,
 }
 
-/// It could not be done wholly.
+/// The repair was paused before it finished.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "the repair is incomplete: {0}. The node retries automatically; `trellis worker list` shows its progress, and \
      `trellis repair lost` lists any affected objects"
 )]
-struct Unfinished(String);
+struct IncompleteRepair(String);
 
 impl Repair {
     pub(super) fn run(self) -> CliResult {
-        let (how, what, worker) = match self {
+        let (options, what, worker) = match self {
             Repair::ReplaceFolder(replace) => return replace.run(),
             Repair::Discard(discard) => return discard.run(),
             Repair::Lost(lost) => return lost.run(),
             Repair::Reconcile(reconcile) => return reconcile.run(),
-            Repair::Compare(Compare { how }) => (how, "compare", Worker::Comparison),
-            Repair::Scrub(Scrub { how }) => (how, "scrub", Worker::Scrub),
+            Repair::Compare(Compare { options }) => (options, "compare", Worker::Comparison),
+            Repair::Scrub(Scrub { options }) => (options, "scrub", Worker::Scrub),
         };
-        let How { wait, asking } = how;
-        asking.ask(async |mut node| {
+        let RunOptions { wait, admin } = options;
+        admin.with_node(async |mut node| {
             let before = report(&mut node, worker).await?;
             let (): () = node.post(&format!("/v1/repair/{what}"), &()).await?;
             if !wait {
-                return asking.print(&Begun { begun: what }, |_| {
-                    format!("started; `trellis status{}` shows the result", asking.options())
+                return admin.print(&StartedOutput { begun: what }, |_| {
+                    format!("started; `trellis status{}` shows the result", admin.options())
                 });
             }
             let done = wait_for(&mut node, &before).await?;
-            asking.print(&done, |done| {
+            admin.print(&done, |done| {
                 format!(
                     "{} {}: {} {}, {}",
                     match done.paused {
@@ -332,7 +336,7 @@ impl Repair {
                 )
             })?;
             match done.paused {
-                Some(why) => Err(Unfinished(why).into()),
+                Some(why) => Err(IncompleteRepair(why).into()),
                 None => Ok(()),
             }
         })
@@ -345,9 +349,9 @@ async fn report(node: &mut Client, worker: Worker) -> Result<WorkerReport, Clien
     Ok(found.unwrap_or_else(|| WorkerReport::idle(worker)))
 }
 
-/// Waits for the end of the first run that does all that was asked for after `before`.
+/// Waits for the end of the first run that covers everything that was requested after the report `before`.
 async fn wait_for(node: &mut Client, before: &WorkerReport) -> Result<WorkerReport, ClientError> {
-    // A comparison that is under way takes in what is new, and a scrub begins again.
+    // A comparison in progress picks up the new request, and a scrub restarts, so one more run is enough.
     let runs = before.runs + 1;
     let mut progress = Progress::new();
     loop {
@@ -355,7 +359,7 @@ async fn wait_for(node: &mut Client, before: &WorkerReport) -> Result<WorkerRepo
         if now.runs >= runs && now.state != WorkerState::Working {
             return Ok(now);
         }
-        progress.show(&HowFar {
+        progress.show(&Step {
             done: now.steps_done,
             of: now.steps,
             what: now.worker.unit(),
@@ -367,7 +371,7 @@ async fn wait_for(node: &mut Client, before: &WorkerReport) -> Result<WorkerRepo
     }
 }
 
-/// Between two questions to a node.
+/// Sleeps between two polls of a node.
 pub(super) async fn pause(pause: Duration) {
     tokio::time::sleep(pause).await;
 }

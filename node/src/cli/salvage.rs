@@ -7,7 +7,7 @@ use trellis_cluster::folder::read_name;
 use trellis_env::Env;
 
 use super::CliResult;
-use super::terminal::asking::Asking;
+use super::terminal::admin::AdminArgs;
 use super::terminal::output::{counted, quoted};
 use crate::start::salvage::{self, Options, Report};
 
@@ -33,7 +33,7 @@ pub(crate) struct Salvage {
     #[arg(long)]
     no_intact_replica: bool,
     #[command(flatten)]
-    node: Asking,
+    node: AdminArgs,
 }
 
 impl Salvage {

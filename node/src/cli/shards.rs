@@ -3,7 +3,7 @@
 use trellis_store::{BucketMove, MoveStage, ShardMove, ShardReport, ShardSummary};
 
 use super::names::Names;
-use super::terminal::output::{bytes, moment, short, table};
+use super::terminal::output::{bytes, short, table, utc_time};
 
 /// The table of a bucket's shards, followed by its move.
 pub(super) fn report(report: &ShardReport, names: &Names<'_>) -> String {
@@ -26,7 +26,7 @@ pub(super) fn report(report: &ShardReport, names: &Names<'_>) -> String {
             "{shards}\n\nmove      {}\nprogress  {}\nstarted   {}",
             route(moving, names),
             progress(moving),
-            moment(moving.started_ms)
+            utc_time(moving.started_ms)
         ),
     }
 }
@@ -35,7 +35,7 @@ pub(super) fn report(report: &ShardReport, names: &Names<'_>) -> String {
 pub(super) fn moves(moves: &[BucketMove], names: &Names<'_>) -> String {
     let lines = moves.iter().enumerate().map(|(index, BucketMove { bucket, moving })| {
         let heading = if index == 0 { "moves" } else { "" };
-        let (route, progress, started) = (route(moving, names), progress(moving), moment(moving.started_ms));
+        let (route, progress, started) = (route(moving, names), progress(moving), utc_time(moving.started_ms));
         format!("\n{heading:<8} {bucket}: {route}\n         started {started}; {progress}")
     });
     lines.collect()

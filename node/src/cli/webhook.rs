@@ -4,9 +4,9 @@ use clap::{ArgGroup, Args, Subcommand};
 use trellis_cluster::events::{BucketQueue, DroppedEvents, QueuedEvent, WebhookQueue};
 
 use super::CliResult;
-use super::credentials::key::coded;
-use super::terminal::asking::Asking;
-use super::terminal::output::{counted, moment, table};
+use super::credentials::key::url_encode;
+use super::terminal::admin::AdminArgs;
+use super::terminal::output::{counted, table, utc_time};
 
 /// Inspect and drop event notifications that are queued for webhooks.
 ///
@@ -23,7 +23,7 @@ pub(crate) enum Webhook {
 #[command(after_help = "Example:\n  trellis webhook list --data /var/lib/trellis")]
 pub(crate) struct List {
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 /// List the oldest events of a bucket that are queued on this node, at most 256.
@@ -33,7 +33,7 @@ pub(crate) struct Events {
     #[command(flatten)]
     queue: Selection,
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 /// Permanently drop events that are queued on this node. The remaining events of the bucket are retried immediately.
@@ -53,7 +53,7 @@ pub(crate) struct DropEvents {
     #[arg(long, group = "which")]
     all: bool,
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 #[derive(Debug, Args)]
@@ -67,13 +67,13 @@ struct Selection {
 impl Webhook {
     pub(crate) fn run(self) -> CliResult {
         match self {
-            Webhook::List(List { asking }) => asking.ask(async |mut node| {
+            Webhook::List(List { admin }) => admin.with_node(async |mut node| {
                 let queues: Vec<WebhookQueue> = node.get("/v1/webhooks").await?;
-                asking.print(&queues, |queues| queue_table(queues))
+                admin.print(&queues, |queues| queue_table(queues))
             }),
-            Webhook::Events(Events { queue, asking }) => asking.ask(async |mut node| {
+            Webhook::Events(Events { queue, admin }) => admin.with_node(async |mut node| {
                 let events: Vec<QueuedEvent> = node.get(&queue.path()).await?;
-                asking.print(&events, |events| match events.is_empty() {
+                admin.print(&events, |events| match events.is_empty() {
                     true => queue.describe_empty(),
                     false => table(["ID", "TIME", "EVENT", "KEY"], events.iter().map(event_row)),
                 })
@@ -86,15 +86,15 @@ impl Webhook {
 impl DropEvents {
     fn run(self) -> CliResult {
         let DropEvents {
-            queue, event, asking, ..
+            queue, event, admin, ..
         } = self;
         let path = match event {
-            Some(id) => format!("{}/{}", queue.path(), coded(&id)),
+            Some(id) => format!("{}/{}", queue.path(), url_encode(&id)),
             None => queue.path(),
         };
-        asking.ask(async |mut node| {
+        admin.with_node(async |mut node| {
             let result: DroppedEvents = node.delete_for(&path).await?;
-            asking.print(&result, |result| match result.dropped {
+            admin.print(&result, |result| match result.dropped {
                 0 => queue.describe_empty(),
                 count => format!("dropped {} on this node", counted(count, "event", "events")),
             })
@@ -104,7 +104,7 @@ impl DropEvents {
 
 impl Selection {
     fn path(&self) -> String {
-        let (webhook, bucket) = (coded(&self.webhook), coded(&self.bucket));
+        let (webhook, bucket) = (url_encode(&self.webhook), url_encode(&self.bucket));
         format!("/v1/webhooks/{webhook}/buckets/{bucket}/events")
     }
 
@@ -138,7 +138,7 @@ fn bucket_row(webhook: &str, queue: &BucketQueue) -> [String; 5] {
         webhook.to_owned(),
         queue.bucket.clone(),
         queue.waiting.to_string(),
-        queue.waiting_since_ms.map_or_else(|| "-".to_owned(), moment),
+        queue.waiting_since_ms.map_or_else(|| "-".to_owned(), utc_time),
         format!("{full}{state}"),
     ]
 }
@@ -146,5 +146,5 @@ fn bucket_row(webhook: &str, queue: &BucketQueue) -> [String; 5] {
 /// Clients choose object keys, so a key is quoted and its control characters are escaped.
 fn event_row(event: &QueuedEvent) -> [String; 4] {
     let key = format!("{:?}", event.key);
-    [event.id.clone(), moment(event.time_ms), event.event.clone(), key]
+    [event.id.clone(), utc_time(event.time_ms), event.event.clone(), key]
 }

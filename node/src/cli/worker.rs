@@ -5,8 +5,8 @@ use trellis_admin::ClientError;
 use trellis_cluster::{PartitionWork, WorkerReport, WorkerState};
 
 use super::CliResult;
-use super::terminal::asking::Asking;
-use super::terminal::output::{bytes, moment, span, table};
+use super::terminal::admin::AdminArgs;
+use super::terminal::output::{bytes, span, table, utc_time};
 
 /// Inspect the background workers of a node.
 #[derive(Debug, Subcommand)]
@@ -22,24 +22,24 @@ Examples:
   trellis worker list --json | jq '.[] | select(.state == \"paused\")'")]
 pub(super) struct List {
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 impl Worker {
     pub(super) fn run(self) -> CliResult {
-        let Worker::List(List { asking }) = self;
-        asking.ask(async |mut node| {
+        let Worker::List(List { admin }) = self;
+        admin.with_node(async |mut node| {
             let workers: Vec<WorkerReport> = match node.get("/v1/workers/all").await {
                 // The node still runs version 0.1.
                 Err(ClientError::Refused(error)) if error.status == 404 => node.get("/v1/workers").await?,
                 result => result?,
             };
-            asking.print(&workers, |workers| for_people(workers))
+            admin.print(&workers, |workers| to_text(workers))
         })
     }
 }
 
-fn for_people(workers: &[WorkerReport]) -> String {
+fn to_text(workers: &[WorkerReport]) -> String {
     let rows = table(
         [
             "WORKER",
@@ -52,9 +52,9 @@ fn for_people(workers: &[WorkerReport]) -> String {
         ],
         workers.iter().map(row),
     );
-    let troubles: String = workers.iter().flat_map(troubles).collect();
+    let problems: String = workers.iter().flat_map(problems).collect();
     let partitions: String = workers.iter().filter_map(partitions).collect();
-    format!("{rows}{partitions}{troubles}")
+    format!("{rows}{partitions}{problems}")
 }
 
 fn row(report: &WorkerReport) -> [String; 7] {
@@ -79,7 +79,7 @@ fn row(report: &WorkerReport) -> [String; 7] {
             (per_s, _) => format!("{}/s", bytes(per_s)),
         },
         report.seconds_left.map_or_else(none, span),
-        report.ended_ms.map_or_else(none, moment),
+        report.ended_ms.map_or_else(none, utc_time),
     ]
 }
 
@@ -106,17 +106,17 @@ fn partitions(report: &WorkerReport) -> Option<String> {
     (!rows.is_empty()).then(|| format!("\n\n{} is working on:{rows}", report.worker.name()))
 }
 
-fn troubles(report: &WorkerReport) -> Vec<String> {
-    let (who, mut troubles) = (report.worker.name(), Vec::new());
+fn problems(report: &WorkerReport) -> Vec<String> {
+    let (name, mut problems) = (report.worker.name(), Vec::new());
     if let Some(why) = &report.paused {
-        troubles.push(format!("\n\n{who} is paused: {why}"));
+        problems.push(format!("\n\n{name} is paused: {why}"));
     }
     if let Some(error) = &report.last_error {
-        troubles.push(format!(
-            "\n\n{who}, last error, {}: {}",
-            moment(error.at_ms),
+        problems.push(format!(
+            "\n\n{name}, last error, {}: {}",
+            utc_time(error.at_ms),
             error.what
         ));
     }
-    troubles
+    problems
 }

@@ -1,4 +1,4 @@
-//! The certificate of a development cluster, which it makes itself.
+//! The self-signed certificate of a development cluster.
 
 use std::path::Path;
 
@@ -8,10 +8,10 @@ use trellis_s3api::tls::CertificateFiles;
 
 use super::dev::DevError;
 
-/// The names of this machine, with buckets in front.
+/// The loopback names and addresses, with wildcards for virtual-hosted buckets.
 const NAMES: [&str; 5] = ["localhost", "*.localhost", "*.s3.localhost", "127.0.0.1", "::1"];
 
-/// The files of the certificate in the data folder; the first time they are made.
+/// Returns the certificate files in the data directory, and generates them at the first start.
 pub(super) fn certificate(data: &Path) -> Result<CertificateFiles, DevError> {
     let files = CertificateFiles {
         certificate: data.join("tls-certificate.pem"),

@@ -1,6 +1,6 @@
-//! `trellis dev`: a cluster in one process, for trying and for tests.
+//! `trellis dev`: a cluster in one process, for evaluation and tests.
 //!
-//! Its rows, blocks and links are the real ones: every node has a data folder, a key and its own sockets.
+//! Storage and peer connections are real: every node has its own data directory, key and sockets.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -30,15 +30,15 @@ use super::first_start::{Deferred, FirstStart};
 use crate::front::{AdminPort, Ports, bound, url};
 use crate::node::{Node, Settings, Setup, StartError, listen};
 
-/// Most nodes of a cluster in one process.
+/// The maximum number of nodes in one process.
 pub const NODES_MAX: u16 = 32;
-/// Replicas of each partition, where there are as many nodes.
+/// The replication factor, if there are enough nodes.
 const REPLICATION_FACTOR: u8 = 3;
-/// What the layout says each node offers.
+/// The nominal capacity of each node in the layout.
 const CAPACITY_BYTES: u64 = 1 << 40;
 /// How long the nodes of one process may take to connect.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Where clients find S3 unless somebody says otherwise.
+/// The default S3 port of the first node.
 const S3_PORT: u16 = 3900;
 /// The default K2V port of the first node, above the S3 ports of [`NODES_MAX`] nodes.
 const K2V_PORT: u16 = 3940;
@@ -49,20 +49,21 @@ const SECRET_FILE: &str = "cluster.secret";
 const CREDENTIALS_FILE: &str = "credentials.env";
 const ENDPOINTS_FILE: &str = "endpoints.txt";
 
-/// What was asked for on the command line.
+/// The command-line options of a development cluster.
 #[derive(Debug, Clone)]
 pub struct DevOptions {
-    /// How many nodes; nothing means as many as there are, or one.
+    /// The number of nodes. `None` keeps the existing number, which is 1 for a new cluster.
     pub nodes: Option<u16>,
-    /// Where everything is kept.
+    /// The directory for all data.
     pub data: PathBuf,
-    /// Where the first node serves S3; the others on the ports above.
+    /// The S3 address of the first node. The other nodes use the following ports.
     pub s3: SocketAddr,
-    /// Where the first node serves websites, if it does.
+    /// The website address of the first node, if websites are served.
     pub website: Option<SocketAddr>,
-    /// Where the first node has its console; nothing means at the usual port beside the usual ones for S3, or any that is free.
+    /// The console address of the first node. `None` selects the default port if S3 uses its default port, and
+    /// otherwise any free port.
     pub admin: Option<AdminListen>,
-    /// Whether clients are to speak TLS.
+    /// Whether clients connect with TLS.
     pub tls: bool,
 }
 
@@ -75,15 +76,15 @@ pub enum DevError {
     /// A file could not be read or written.
     #[error(transparent)]
     File(#[from] SecretFileError),
-    /// The folder was made with another number of nodes.
+    /// The directory was created with another number of nodes.
     #[error(
         "{folder} contains a cluster of {found} nodes; start it without --nodes, or choose another directory with \
          --data"
     )]
     Nodes {
-        /// The data folder.
+        /// The data directory.
         folder: PathBuf,
-        /// How many nodes it has.
+        /// The number of its nodes.
         found: u16,
     },
     /// The directory was created with another number of partitions.
@@ -97,29 +98,29 @@ pub enum DevError {
         /// The number of its partitions.
         found: u32,
     },
-    /// There is no layout for so many nodes.
+    /// No layout can be computed for this number of nodes.
     #[error("cannot create a cluster of {nodes} nodes: {error}; --nodes accepts 1 to {NODES_MAX}")]
     Layout {
-        /// How many were asked for.
+        /// The requested number of nodes.
         nodes: u16,
-        /// Why.
+        /// The cause.
         error: AssignError,
     },
-    /// The ports would be too high.
+    /// The consecutive S3 ports would exceed 65535.
     #[error("{nodes} nodes need {nodes} consecutive ports starting at {first}; choose a lower port with --s3")]
     Ports {
-        /// How many were asked for.
+        /// The requested number of nodes.
         nodes: u16,
         /// The first port.
         first: u16,
     },
-    /// The nodes do not find each other.
+    /// The nodes did not connect to each other in time.
     #[error("the nodes did not connect to each other over the loopback interface within {CONNECT_TIMEOUT:?}")]
     NotConnected,
     /// The access key could not be looked up.
     #[error("cannot look up the access key: {0}")]
     Lookup(#[from] StoreError),
-    /// The certificate could not be made.
+    /// The certificate could not be generated.
     #[error("cannot generate the certificate: {0}")]
     Making(#[from] rcgen::Error),
     /// The certificate cannot be used.
@@ -147,12 +148,12 @@ pub struct DevCluster {
     pub websites: Option<String>,
     /// The URL of the console and the admin API.
     pub console: Option<String>,
-    /// Where the credentials are.
+    /// The path of `credentials.env`.
     pub credentials: PathBuf,
 }
 
 impl DevCluster {
-    /// Starts all nodes; makes keys, secrets and an access key at the first start.
+    /// Starts all nodes. The first start generates the node keys, the cluster secret and an access key.
     pub async fn start(env: &Env, options: &DevOptions, settings: &Settings) -> Result<Self, DevError> {
         Self::start_with(env, options, None, None, settings).await
     }
@@ -178,7 +179,7 @@ impl DevCluster {
             Some(address) => Some(listen(address, "websites").await?),
             None => None,
         };
-        // Many clients take no certificate for all names right below the last label.
+        // Many clients reject a wildcard certificate directly below a top-level domain.
         let domain = if options.tls { "s3.localhost" } else { "localhost" };
         let pages = websites
             .as_ref()
@@ -189,7 +190,7 @@ impl DevCluster {
         let k2v_endpoints = k2v.iter().map(|listener| url(scheme, listener)).collect();
         let mut admin = admin.map(|listener| AdminPort::new(listener, certificates.clone()));
         let console = admin.as_ref().map(|admin| admin.url.clone());
-        // Only now: a start that was refused or cut short can be followed by one with another number.
+        // Written only now, so that a rejected or interrupted first start can be retried with other numbers.
         secret_file::write_public(&options.data.join(PARTITIONS_FILE), &format!("{partitions}\n"))?;
         secret_file::write_public(&options.data.join(NODES_FILE), &nodes_text(folders.len()))?;
         let hint = |(folder, link): (&NodeFolder, &TcpListener)| Hint {
@@ -236,17 +237,17 @@ impl DevCluster {
         Ok(cluster)
     }
 
-    /// How many nodes there are.
+    /// The number of nodes.
     pub fn len(&self) -> usize {
         self.nodes.len()
     }
 
-    /// Whether there are none.
+    /// Whether the cluster has no nodes.
     pub fn is_empty(&self) -> bool {
         self.nodes.is_empty()
     }
 
-    /// Stops all nodes in order.
+    /// Stops the nodes gracefully, one after another.
     pub async fn stop(self) {
         for node in self.nodes {
             node.stop().await;
@@ -259,7 +260,7 @@ impl DevCluster {
         async move { first.await.0 }
     }
 
-    /// Clients are let in once the nodes see each other and the credentials that are written down are valid.
+    /// Marks the nodes as ready once they are connected and `credentials.env` contains a valid key.
     async fn become_ready(
         &self,
         env: &Env,
@@ -321,12 +322,12 @@ fn open_folders(env: &Env, options: &DevOptions) -> Result<Vec<NodeFolder>, DevE
     Ok(folders.map_err(StartError::from)?)
 }
 
-/// What the file says.
+/// The content of [`NODES_FILE`].
 fn nodes_text(nodes: usize) -> String {
     format!("{nodes}\n")
 }
 
-/// How many nodes the cluster has; nothing if it was never started.
+/// The number of nodes in the cluster, or `None` if it was never started.
 fn read_nodes(path: &Path) -> Result<Option<u16>, SecretFileError> {
     let text = match std::fs::read_to_string(path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
@@ -375,7 +376,7 @@ fn cluster_secret(env: &Env, data: &Path, nodes: &[NodeFolder]) -> Result<Cluste
     Ok(ClusterSecret::new(secret))
 }
 
-/// Every node is a zone of its own.
+/// The initial layout, in which every node is in a separate zone.
 fn layout(folders: &[NodeFolder], partitions: u32) -> Result<Layout, DevError> {
     let nodes = u16::try_from(folders.len()).unwrap_or(u16::MAX);
     let replication_factor = u8::try_from(nodes).map_or(REPLICATION_FACTOR, |nodes| nodes.min(REPLICATION_FACTOR));
@@ -387,7 +388,8 @@ fn layout(folders: &[NodeFolder], partitions: u32) -> Result<Layout, DevError> {
     initial(members, replication_factor, partitions).map_err(|error| DevError::Layout { nodes, error })
 }
 
-/// Where the console is. Who chose other ports for S3 gets one that nobody else is likely to want.
+/// Opens the console port. Without an explicit address, the default port is used only with the default S3 port, and
+/// only if it is free.
 async fn listen_for_admin(options: &DevOptions) -> Result<Option<TcpListener>, StartError> {
     const PURPOSE: &str = "the console and the admin API";
     match options.admin {
@@ -427,14 +429,14 @@ async fn listen_for_k2v(
     listen_from(first.unwrap_or(SocketAddr::new(s3.ip(), 0))).await
 }
 
-/// For each node a port for links, whichever is free, and one for S3, next to each other.
+/// Opens an ephemeral port for peer connections and an S3 port for each node. The S3 ports are consecutive.
 async fn listen_all(s3: SocketAddr, nodes: usize) -> Result<(Vec<TcpListener>, Vec<TcpListener>), DevError> {
     let nodes = u16::try_from(nodes).unwrap_or(u16::MAX);
     let first = s3.port();
     let ports = || DevError::Ports { nodes, first };
     let (mut links, mut listeners) = (Vec::new(), Vec::new());
     for place in 0..nodes {
-        // Port 0 is any free one, for each node.
+        // Port 0 gives each node an ephemeral port.
         let port = if first == 0 {
             0
         } else {

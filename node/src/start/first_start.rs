@@ -13,7 +13,7 @@ use trellis_s3api::bucket::{AccessKey, BucketName, Secret};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::store::{ObjectStore, Origin};
 use trellis_spec::row::Blob;
-use trellis_store::{ClusterStore, Imported, KeyError, NewKey};
+use trellis_store::{ClusterStore, ImportOutcome, KeyError, NewKey};
 
 use super::operator::make_operator;
 
@@ -109,7 +109,7 @@ impl FirstStart {
         if !store.is_key_id_used(&key.id).await? {
             // Set first, because an import can take effect even if it fails or reports that the key exists.
             deferred.new_operator = Some(key.id.clone());
-            if store.import_key(KEY_NAME, key).await? == Imported::Created {
+            if store.import_key(KEY_NAME, key).await? == ImportOutcome::Created {
                 tracing::info!(id = %key.id, "created the first access key");
             }
         }

@@ -1,4 +1,4 @@
-//! Where clients dial a node: the front door for S3, K2V, websites, and the admin port.
+//! The client-facing listeners of a node: S3, K2V, websites and the admin port.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -7,16 +7,16 @@ use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use trellis_admin::metrics::Metrics;
-use trellis_admin::{AdminPages, Observer};
+use trellis_admin::{AdminContext, AdminPages};
 use trellis_env::Env;
-use trellis_s3api::front::{FrontDoor, FrontDoorConfig, Health, WallTime};
+use trellis_s3api::front::{Health, S3Server, S3ServerConfig, WallTime};
 use trellis_s3api::port::Port;
 use trellis_s3api::portal::Portal;
 use trellis_s3api::tls::Certificates;
 use trellis_store::ClusterStore;
 
-/// With the clock, the health and the metrics of the node.
-pub(crate) fn configure(front: FrontDoorConfig, env: &Env, observer: &Observer, counted: Metrics) -> FrontDoorConfig {
+/// Adds the node's clock, health check and metrics to the configuration of the S3 server.
+pub(crate) fn configure(front: S3ServerConfig, env: &Env, observer: &AdminContext, counted: Metrics) -> S3ServerConfig {
     let (clock, observer) = (env.clock.clone(), observer.clone());
     let recorder = observer.clone();
     let served = move |served| {
@@ -27,7 +27,7 @@ pub(crate) fn configure(front: FrontDoorConfig, env: &Env, observer: &Observer, 
             .record(recorder.now_ms(), &served);
         counted.count(served);
     };
-    FrontDoorConfig {
+    S3ServerConfig {
         clock: Arc::new(move || WallTime::from_seconds((clock.wall_us() / 1_000_000).cast_signed())),
         health: Arc::new(move || Box::pin(health(observer.clone()))),
         served: Arc::new(served),
@@ -36,9 +36,9 @@ pub(crate) fn configure(front: FrontDoorConfig, env: &Env, observer: &Observer, 
     }
 }
 
-async fn health(observer: Observer) -> Health {
+async fn health(observer: AdminContext) -> Health {
     let report = observer.health_report().await;
-    let mut json = serde_json::to_string(&report).expect("what /health says has only texts as keys");
+    let mut json = serde_json::to_string(&report).expect("a health report has only string keys");
     json.push('\n');
     match report.serving {
         true => Health::Well(json),
@@ -46,17 +46,17 @@ async fn health(observer: Observer) -> Health {
     }
 }
 
-/// Where clients dial.
+/// The listeners for clients.
 pub struct Ports {
-    /// For S3.
+    /// The S3 listener.
     pub s3: Port,
-    /// For websites, if there is one.
+    /// The website listener, if there is one.
     pub websites: Option<Port>,
-    /// For the console and the admin API, if there is one.
+    /// The listener for the console and the admin API, if there is one.
     pub admin: Option<AdminPort>,
-    /// In front of which names of buckets are names of websites.
+    /// The domain of websites: a bucket is served at `BUCKET.DOMAIN`.
     pub domain: Option<String>,
-    /// What the ports speak TLS with; their files are watched.
+    /// The TLS certificates of the listeners. Their files are watched for changes.
     pub certificates: Option<Certificates>,
 }
 
@@ -79,12 +79,12 @@ impl Ports {
 /// The port of the console and the admin API.
 pub struct AdminPort {
     port: Port,
-    /// Where it is found on this machine.
+    /// The URL for clients on this machine.
     pub url: String,
 }
 
 impl AdminPort {
-    /// It speaks TLS if there are certificates.
+    /// Wraps a listener, with TLS if there are certificates.
     pub fn new(listener: TcpListener, certificates: Option<Certificates>) -> Self {
         let scheme = if certificates.is_some() { "https" } else { "http" };
         let url = url(scheme, &listener);
@@ -93,7 +93,7 @@ impl AdminPort {
     }
 }
 
-/// Where clients on this machine find a listener.
+/// The URL at which clients on this machine reach a listener.
 pub(crate) fn url(scheme: &str, listener: &TcpListener) -> String {
     let mut address = bound(listener);
     if address.ip().is_unspecified() {
@@ -106,10 +106,10 @@ pub(crate) fn url(scheme: &str, listener: &TcpListener) -> String {
 }
 
 pub(crate) fn bound(listener: &TcpListener) -> SocketAddr {
-    listener.local_addr().expect("a socket that listens has an address")
+    listener.local_addr().expect("a listening socket has an address")
 }
 
-/// Plain HTTP, and nothing but S3.
+/// Only S3, over plain HTTP.
 impl From<TcpListener> for Ports {
     fn from(s3: TcpListener) -> Ports {
         Ports {
@@ -122,14 +122,14 @@ impl From<TcpListener> for Ports {
     }
 }
 
-/// Where clients are served.
-pub(crate) struct Door {
+/// A handle to the task that serves all client listeners.
+pub(crate) struct ServerTask {
     serving: JoinHandle<()>,
     stop: CancellationToken,
 }
 
-impl Door {
-    /// Takes no more requests, and lets those at work end.
+impl ServerTask {
+    /// Stops accepting requests, and waits for those in flight.
     pub(crate) async fn close(self) {
         self.stop.cancel();
         if let Err(error) = self.serving.await {
@@ -141,20 +141,20 @@ impl Door {
 /// Serves clients until the node stops.
 #[expect(
     clippy::disallowed_methods,
-    reason = "the front door serves real sockets and is no part of a simulation"
+    reason = "the S3 server uses real sockets and never runs in a simulation"
 )]
 pub(crate) fn open(
     store: ClusterStore,
-    config: FrontDoorConfig,
-    observer: &Observer,
+    config: S3ServerConfig,
+    observer: &AdminContext,
     ports: Ports,
     k2v: Option<Port>,
     stop: CancellationToken,
-) -> Door {
+) -> ServerTask {
     let clock = config.clock.clone();
     let portal = Portal::new(store.clone(), config.clone(), AdminPages::new(observer.clone()));
-    let door = FrontDoor::new(store, config);
-    let websites = door.websites(ports.domain);
+    let server = S3Server::new(store, config);
+    let websites = server.websites(ports.domain);
     let until = stop.clone();
     let serving = tokio::spawn(async move {
         let watching = async {
@@ -165,12 +165,12 @@ pub(crate) fn open(
         let pages = ports.websites.into_iter().collect();
         let admin = ports.admin.into_iter().map(|admin| admin.port).collect();
         tokio::join!(
-            door.serve_ports(vec![ports.s3], until.cancelled()),
-            door.serve_k2v(k2v.into_iter().collect(), until.cancelled()),
+            server.serve_ports(vec![ports.s3], until.cancelled()),
+            server.serve_k2v(k2v.into_iter().collect(), until.cancelled()),
             websites.serve(pages, until.cancelled()),
             portal.serve_with_k2v(admin, until.cancelled()),
             watching
         );
     });
-    Door { serving, stop }
+    ServerTask { serving, stop }
 }

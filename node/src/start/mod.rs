@@ -1,4 +1,5 @@
-//! What starts nodes: a server of a cluster, or a whole cluster to try; and what is looked at before.
+//! Starts one node of a cluster ([`server`]) or a development cluster ([`dev`]). Both assemble their nodes with
+//! [`node`]. A server first runs the [`preflight`] checks, which change nothing.
 
 mod certificate;
 pub mod dev;

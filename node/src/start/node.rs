@@ -1,4 +1,4 @@
-//! A whole node: storage, replica, links, coordinator, object store, front door and admin API, put together.
+//! Assembles a complete node: storage, replica, peer connections, coordinator, object store, S3 server and admin API.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use trellis_admin::metrics::{self, Metrics};
-use trellis_admin::{self as admin, AdminServer, Disks, MeasuredFolders, Observer, Seen, SocketError};
+use trellis_admin::{self as admin, AdminContext, AdminServer, Disks, MeasuredFolders, NodeComponents, SocketError};
 use trellis_cluster::events::EventsError;
 use trellis_cluster::folder::{FolderError, NodeFolder, NodeName, check_rows};
 use trellis_cluster::peers::active_layouts::needed_by_layouts;
@@ -16,7 +16,7 @@ use trellis_cluster::trace::{TraceFiles, TraceSettings};
 use trellis_cluster::{self as cluster, Coordinator, LayoutsError, PeerLogs, ReplicaService};
 use trellis_config::membership::discovery::Announcer;
 use trellis_config::membership::joining::Invitations;
-use trellis_config::membership::{Hint, Membership, Start};
+use trellis_config::membership::{Hint, Membership, MembershipConfig};
 use trellis_env::advice::advice;
 use trellis_env::{Boxed, Env, seeded};
 use trellis_link::{ClusterSecret, Mesh, MeshConfig, Network};
@@ -30,54 +30,54 @@ use trellis_store::{ClusterStore, SecretEvidence, SecretWrapping};
 
 use super::provisional::Provisional;
 use super::secret_check::check_fingerprint;
-use crate::front::{self, Door, Ports};
+use crate::front::{self, Ports, ServerTask};
 pub use trellis_admin::metrics::MetricsPort;
 pub use trellis_config::settings::Settings;
 
-/// A clock that shows an earlier time was never set: 1 January 2025.
+/// 1 January 2025. A clock that shows an earlier time has never been set.
 const CLOCK_MIN_US: u64 = 1_735_689_600_000_000;
 
-/// What a node is made of.
+/// Everything that a node needs to start.
 pub struct Setup {
-    /// Its data folder.
+    /// The data directory.
     pub folder: NodeFolder,
-    /// The layout of the cluster.
+    /// The initial layout of the cluster.
     pub layout: Layout,
-    /// Nodes, this one perhaps among them, and where they may be dialed: where to begin to look for the others.
+    /// The seed addresses from which peers are discovered. They may include this node.
     pub addresses: Vec<Hint>,
-    /// Where others are to dial this node, if that is not what they would think.
+    /// The address that peers should connect to, if it differs from the one that they would infer.
     pub advertise: Option<String>,
-    /// What all nodes of the cluster know.
+    /// The secret that all nodes of the cluster share.
     pub cluster_secret: ClusterSecret,
-    /// Where peers dial this node.
+    /// The listener for peer connections.
     pub link: TcpListener,
-    /// Where clients do.
+    /// The listeners for clients.
     pub s3: Ports,
-    /// Where Prometheus does, if it may.
+    /// The listener for Prometheus, if metrics are enabled.
     pub metrics: Option<MetricsPort>,
-    /// How it behaves.
+    /// The limits and other settings.
     pub settings: Settings,
 }
 
-/// Why a node did not start. What it had stored is as it was.
+/// Why a node did not start. Its stored data is unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The data folder cannot be used.
+    /// The data directory cannot be used.
     #[error(transparent)]
     Folder(#[from] FolderError),
-    /// The rows or blocks cannot be served from.
+    /// The row store or the block files cannot be opened.
     #[error(transparent)]
     Storage(#[from] OpenError),
-    /// What the row store knows of layouts cannot be used.
+    /// The layouts in the row store cannot be used.
     #[error(transparent)]
     Layouts(#[from] LayoutsError),
-    /// Webhooks cannot be told of anything.
+    /// Event notifications cannot be set up.
     #[error(transparent)]
     Events(#[from] EventsError),
     /// The admin API cannot be served.
     #[error(transparent)]
     Admin(#[from] SocketError),
-    /// The layout names the key of this node with another disk.
+    /// The layout lists this node's key with another disk ID.
     #[error(
         "the layout lists this node's key with a different disk ID than that of its data directory ({0}), so the \
          directory does not contain the node's original data. A node that lost its data cannot resume its role. If \
@@ -85,18 +85,18 @@ pub enum StartError {
          empty directory. If the ID was mistyped, correct it to the one shown here"
     )]
     OtherDisk(Box<NodeName>),
-    /// Where to dial this node is not known.
+    /// The address of the peer listener cannot be determined.
     #[error("cannot determine the address of the peer listener: {0}")]
     Address(std::io::Error),
     /// The trace cannot be written.
     #[error("cannot write a trace to {folder}: {source}{}", advice(source))]
     Trace {
-        /// Its folder.
+        /// The trace directory.
         folder: PathBuf,
-        /// What the operating system said.
+        /// The I/O error.
         source: std::io::Error,
     },
-    /// The disks with blocks cannot be watched.
+    /// The thread that monitors the block directories cannot be started.
     #[error("cannot start a thread: {0}")]
     Thread(std::io::Error),
     /// The clock was never set.
@@ -110,29 +110,30 @@ pub enum StartError {
     Listen {
         /// The address.
         address: SocketAddr,
-        /// Whom it is for.
+        /// The purpose of the listener, such as `S3`.
         purpose: &'static str,
-        /// What the operating system said.
+        /// The I/O error.
         source: std::io::Error,
     },
 }
 
 /// A running node. Dropping it stops it as a crash would.
 pub struct Node {
-    observer: Observer,
+    observer: AdminContext,
     mesh: Arc<Mesh>,
     rows: Arc<DiskRows>,
-    door: Door,
+    server: ServerTask,
     stop: DropGuard,
     admin: AdminServer,
     trace: Option<TraceFiles>,
     _watch: DiskWatch,
-    /// The lock on the data folder goes last.
+    /// Declared last, so that the lock on the data directory is released last.
     folder: NodeFolder,
 }
 
 impl Node {
-    /// Starts a node: opens its storage, then listens. It is unwell until [`Node::serving`].
+    /// Opens the node's storage and starts serving. The node reports itself as not ready until [`Node::serving`] is
+    /// called.
     pub fn start(env: &Env, setup: Setup) -> Result<Self, StartError> {
         Self::start_with_k2v(env, setup, None)
     }
@@ -156,7 +157,7 @@ impl Node {
         if layout.members.iter().all(|member| member.key != name.key.0) {
             tracing::info!(id = %name, "the initial layout does not include this node");
         }
-        folder.begin_with(&layout.hash())?;
+        folder.record_first_layout(&layout.hash())?;
         let data = &folder.folder;
         check_rows(data.path())?;
         let provisional = Provisional::load(data.path())?;
@@ -202,7 +203,7 @@ impl Node {
             .with_disks(disks.reporter())
             .with_webhooks(settings.webhooks.clone(), settings.front.region.clone())
             .with_lifecycle_day(settings.lifecycle_day_ms.unwrap_or(DAY_MS));
-        let start = Start {
+        let start = MembershipConfig {
             name,
             listen: link.local_addr().map_err(StartError::Address)?,
             advertise,
@@ -245,15 +246,15 @@ impl Node {
             work(env, name, &stop, worker);
         }
         work(env, "disks", &stop, disks.run());
-        let telling = admin::tell_removal(env.clone(), standing.clone(), coordinator.layouts().clone(), name);
-        work(env, "removal", &stop, telling);
+        let reporting = admin::log_removal(env.clone(), standing.clone(), coordinator.layouts().clone(), name);
+        work(env, "removal", &stop, reporting);
         let needed = needed_by_layouts(coordinator.layouts().clone());
         let discovering = membership.clone().run(mesh.clone(), every, needed, meet(node));
         work(env, "membership", &stop, discovering);
         if let Some(secret) = unverified {
             work(env, "secret", &stop, secret.verify_later(env.clone(), store.clone()));
         }
-        let seen = Seen {
+        let seen = NodeComponents {
             env: env.clone(),
             store: store.clone(),
             mesh: mesh.clone(),
@@ -271,8 +272,8 @@ impl Node {
             console: s3.admin.as_ref().map(|admin| admin.url.clone()),
             s3: settings.public_url.unwrap_or_else(|| s3.s3.url()),
         };
-        let observer = Observer::with_ports(seen, s3.website_url(), s3.certificates.clone());
-        work(env, "warnings", &stop, admin::tell_warnings(observer.clone()));
+        let observer = AdminContext::with_ports(seen, s3.website_url(), s3.certificates.clone());
+        work(env, "warnings", &stop, admin::log_warnings(observer.clone()));
         let admin = admin::serve(env, data.path(), observer.clone())?;
         let counted = Metrics::new(settings.front.rates.clone());
         if let Some(port) = metrics {
@@ -281,12 +282,12 @@ impl Node {
         }
         settings.front.webhooks = settings.webhooks.iter().map(|webhook| webhook.name.clone()).collect();
         let front = front::configure(settings.front, env, &observer, counted);
-        let door = front::open(store, front, &observer, s3, k2v, stop.child_token());
+        let server = front::open(store, front, &observer, s3, k2v, stop.child_token());
         Ok(Node {
             observer,
             mesh,
             rows,
-            door,
+            server,
             stop: stop.drop_guard(),
             admin,
             trace,
@@ -300,12 +301,12 @@ impl Node {
         self.observer.store()
     }
 
-    /// The node as its operators see it.
-    pub fn observer(&self) -> &Observer {
+    /// The state that the admin API reports and operates on.
+    pub fn observer(&self) -> &AdminContext {
         &self.observer
     }
 
-    /// Nothing that clients need is missing any more: from now on `/health` tells how the cluster is.
+    /// Marks the node as ready. From now on, `/health` reports the health of the cluster.
     pub fn serving(&self) {
         self.observer.enter_serving();
     }
@@ -316,17 +317,18 @@ impl Node {
         async move { rows.failure().await }
     }
 
-    /// Takes no more requests, lets those at work end, and closes the storage.
+    /// Stops accepting requests, waits for those in flight, and closes the storage.
     pub async fn stop(self) {
         self.observer.enter_stopping();
-        self.door.close().await;
+        self.server.close().await;
         drop(self.stop);
         drop(self.admin);
         self.mesh.close().await;
         let (rows, trace) = (self.rows, self.trace);
         let close = move || {
             let closed = rows.close();
-            // Only now: no row can change any more. And only if all are on disk: else the next life may know less.
+            // Close the trace only once no row can change, and only if all rows are durable. Otherwise the next
+            // incarnation may start from an earlier state than the trace records.
             if closed.is_ok() {
                 trace.into_iter().for_each(TraceFiles::close);
             }
@@ -334,14 +336,14 @@ impl Node {
         };
         match tokio::task::spawn_blocking(close).await {
             Ok(Ok(())) => tracing::info!("stopped"),
-            Ok(Err(error)) => not_in_order(&error),
+            Ok(Err(error)) => log_unclean_close(&error),
             Err(error) => tracing::error!(%error, "failed to close the row store"),
         }
         drop(self.folder);
     }
 }
 
-/// Begins to write a trace, if the node is to.
+/// Starts writing a trace, if one is configured.
 fn start_trace(env: &Env, node: NodeId, settings: Option<&TraceSettings>) -> Result<Option<TraceFiles>, StartError> {
     let Some(settings) = settings else { return Ok(None) };
     let files = TraceFiles::start(node, env.random_u64(), settings);
@@ -351,21 +353,21 @@ fn start_trace(env: &Env, node: NodeId, settings: Option<&TraceSettings>) -> Res
     })
 }
 
-/// Works in the background until the node stops.
+/// Runs a background task until the node stops.
 fn work(env: &Env, name: &'static str, stop: &CancellationToken, work: impl Future<Output = ()> + Send + 'static) {
     let (stop, work): (_, Boxed<'static, ()>) = (stop.clone(), Box::pin(work));
     let task = async move {
-        // Nothing is lost wherever it ends.
+        // Workers can be cancelled at any point without losing data.
         let _ = stop.run_until_cancelled(work).await;
     };
     env.spawner.spawn(name, Box::pin(task));
 }
 
-fn not_in_order(error: &RowsError) {
+fn log_unclean_close(error: &RowsError) {
     tracing::error!(%error, "the row store did not close cleanly; it will recover at the next start");
 }
 
-/// Whether a node may run with this layout, as far as clock and names tell.
+/// Checks that the clock has been set, and that the layout does not list this node's key with another disk ID.
 pub(crate) fn check(wall_us: u64, name: &NodeName, layout: &Layout) -> Result<(), StartError> {
     if wall_us < CLOCK_MIN_US {
         return Err(StartError::Clock);
@@ -376,12 +378,13 @@ pub(crate) fn check(wall_us: u64, name: &NodeName, layout: &Layout) -> Result<()
     }
 }
 
-/// Passes the nodes that the membership knows on to the node.
+/// Returns a callback that passes the nodes which the membership has discovered to the node.
 fn meet(node: AssembledNode) -> impl Fn(&[NodeName]) {
     move |names| node.meet(&names.iter().map(|name| (name.id(), name.key)).collect::<Vec<_>>())
 }
 
-/// When a disk goes away, what it held is missing here, and other nodes have it.
+/// Monitors the block directories. When a disk disappears, its blocks are rechecked, so that they can be copied from
+/// other nodes.
 fn watch(blocks: &BlockFiles, coordinator: &Arc<Coordinator>) -> Result<DiskWatch, StartError> {
     let coordinator = Arc::downgrade(coordinator);
     let changed = move || {
@@ -399,7 +402,7 @@ fn measured(folder: &NodeFolder) -> MeasuredFolders {
     }
 }
 
-/// Listens on an address; `purpose` is for the error.
+/// Listens on an address. `purpose` appears in the error message.
 pub async fn listen(address: SocketAddr, purpose: &'static str) -> Result<TcpListener, StartError> {
     let listener = TcpListener::bind(address).await;
     listener.map_err(|source| StartError::Listen {

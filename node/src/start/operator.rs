@@ -1,4 +1,4 @@
-//! The first access key of a cluster is an operator's.
+//! Gives the first access key of a cluster the operator role.
 
 use std::time::Duration;
 
@@ -9,8 +9,8 @@ use trellis_store::{ClusterStore, KeyError};
 const RETRY: Duration = Duration::from_millis(500);
 const TRIES_MAX: u32 = 1200;
 
-/// Makes a key that was just created an operator's. That waits until every node is known to read it, and clients need the key
-/// before.
+/// Makes a new key an operator, with retries. This is separate from creating the key, because it has to wait until
+/// every node is known to support operator keys, and clients need the key earlier.
 pub(super) async fn make_operator(env: &Env, store: &ClusterStore, key: &AccessKey) {
     for _ in 0..TRIES_MAX {
         match store.let_operate(key.as_str(), true).await {

@@ -1,12 +1,12 @@
-//! What stands in the way of a start, found out before anything is changed. The server looks here first, and `trellis config
-//! check` tells what it would see.
+//! Checks whether a node can start, without changing anything. `trellis server` runs these checks first, and `trellis
+//! config check` reports their result.
 
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{Access, access, stat};
 use rustix::io::Errno;
 use trellis_cluster::events::EventsError;
-use trellis_cluster::first_layout::{Beginning, beginning};
+use trellis_cluster::first_layout::{FirstLayoutState, first_layout_state};
 use trellis_cluster::folder::disk_size::{excess, total_bytes};
 use trellis_cluster::folder::{FolderError, NodeName, check_rows, read_name, rows_of};
 use trellis_config::variables::Variables;
@@ -15,7 +15,7 @@ use trellis_link::ClusterSecret;
 use trellis_s3api::front::WallTime;
 use trellis_s3api::tls::Certificates;
 use trellis_spec::layout::Layout;
-use trellis_storage::{Looked, OpenError, check_block_folders, check_folder_format, look_at_rows};
+use trellis_storage::{CheckCoverage, OpenError, check_block_dirs, check_data_dir_format, check_row_store};
 use trellis_store::NewKey;
 
 use super::first_start::FirstStart;
@@ -23,41 +23,44 @@ use super::secret_check::check_fingerprint;
 use super::server::ServerError;
 use crate::node::{StartError, check};
 
-/// Rows that are read to find out whether they are damaged.
+#[doc(hidden)]
+pub use self::{PreflightReport as Fit, check_row_store as look_into_rows, run as look};
+
+/// The maximum amount of row data that is read to check for corruption.
 const ROWS_READ_MAX_BYTES: u64 = 1 << 30;
 
-/// What a node starts with: nothing is in its way but what others may do at the same time.
+/// The validated inputs of a node. Only a concurrent change can invalidate the checks.
 #[derive(Debug)]
-pub struct Fit {
-    /// What all nodes of the cluster know.
+pub struct PreflightReport {
+    /// The secret that all nodes of the cluster share.
     pub cluster_secret: ClusterSecret,
-    /// The access key that the cluster begins with, if there is to be one.
+    /// The access key to create at the first start, if one is configured.
     pub first_key: Option<NewKey>,
-    /// The first layout.
+    /// The initial layout.
     pub layout: Layout,
-    /// Who the node is.
+    /// The identity of the node.
     pub name: NodeName,
-    /// How the layout goes together with what the node began with.
-    pub beginning: Beginning,
-    /// With which S3 and websites speak TLS.
+    /// How the initial layout relates to the one with which the node first started.
+    pub beginning: FirstLayoutState,
+    /// The TLS certificates of the client listeners.
     pub certificates: Option<Certificates>,
-    /// What works, and is probably not meant.
+    /// Settings that work, but are probably unintended.
     pub warnings: Vec<String>,
 }
 
-/// Looks whether the node that `config`, read from `path`, describes can start at this time.
-pub fn look(wall_us: u64, config: &Config, path: &Path) -> Result<Fit, ServerError> {
+/// Checks whether the node that `config`, read from `path`, describes can start at the time `wall_us`.
+pub fn run(wall_us: u64, config: &Config, path: &Path) -> Result<PreflightReport, ServerError> {
     let cluster_secret = config.cluster_secret(path)?;
     let first_key = FirstStart::of(config, path)?.key;
     let first = &config.initial_layout;
     let layout = first.layout().map_err(|bad| bad.into_error(path))?;
     let data = &config.data_folder;
     let name = read_name(data).map_err(StartError::from)?;
-    check_folder_format(data).map_err(StartError::from)?;
-    may(data, Access::READ_OK | Access::WRITE_OK).map_err(failed(data))?;
+    check_data_dir_format(data).map_err(StartError::from)?;
+    check_access(data, Access::READ_OK | Access::WRITE_OK).map_err(failed(data))?;
     check(wall_us, &name, &layout)?;
     check_fingerprint(data, &cluster_secret).map_err(StartError::from)?;
-    let beginning = beginning(data, &layout.hash()).map_err(|error| {
+    let beginning = first_layout_state(data, &layout.hash()).map_err(|error| {
         if let FolderError::OtherLayout { folder, .. } = error {
             let differences = kept_layout::differences(&folder, first);
             FolderError::OtherLayout { folder, differences }
@@ -68,12 +71,13 @@ pub fn look(wall_us: u64, config: &Config, path: &Path) -> Result<Fit, ServerErr
     let beginning = beginning.map_err(StartError::from)?;
     let mut warnings = warnings(config, name, beginning);
     // Later the number cannot be corrected, and `trellis status` reports it for the current layout.
-    warnings.extend(partitions::warning(&layout).filter(|_| beginning != Beginning::Same));
+    warnings.extend(partitions::warning(&layout).filter(|_| beginning != FirstLayoutState::Same));
     if let Err(bad) = first.check_capacities()
-        && beginning != Beginning::Same
+        && beginning != FirstLayoutState::Same
     {
         let error = bad.into_error(path);
-        // A cluster that began with such numbers, as shares, lets nobody in who says anything else.
+        // Only warn a joining node: a cluster that was created with such capacities, as relative weights, rejects nodes
+        // whose initial layout differs.
         match first.nodes.iter().any(|node| node.id == name) {
             true => return Err(error.into()),
             false => warnings.push(format!(
@@ -83,9 +87,9 @@ pub fn look(wall_us: u64, config: &Config, path: &Path) -> Result<Fit, ServerErr
     }
     check_rows(data).map_err(StartError::from)?;
     let folders = &config.block_folder;
-    check_block_folders(data, name.disk, folders).map_err(|error| StartError::from(OpenError::from(error)))?;
+    check_block_dirs(data, name.disk, folders).map_err(|error| StartError::from(OpenError::from(error)))?;
     for path in folders.iter().map(|folder| &folder.path).filter(|path| path.exists()) {
-        match may(path, Access::WRITE_OK) {
+        match check_access(path, Access::WRITE_OK) {
             Err(Errno::ROFS) => warnings.push(format!(
                 "the block directory {} is mounted read-only: its blocks remain readable, and new data is written to \
                  the other disks",
@@ -93,7 +97,7 @@ pub fn look(wall_us: u64, config: &Config, path: &Path) -> Result<Fit, ServerErr
             )),
             allowed => allowed.map_err(failed(path))?,
         }
-        may(path, Access::READ_OK).map_err(failed(path))?;
+        check_access(path, Access::READ_OK).map_err(failed(path))?;
     }
     for webhook in &config.webhook {
         webhook.open().map_err(|bad| StartError::from(EventsError::from(bad)))?;
@@ -101,7 +105,7 @@ pub fn look(wall_us: u64, config: &Config, path: &Path) -> Result<Fit, ServerErr
     let certificates = web::load(&config.certificate)?;
     let now = WallTime::from_seconds((wall_us / 1_000_000).cast_signed());
     warnings.extend(certificates.iter().flat_map(|certificates| certificates.warnings(now)));
-    Ok(Fit {
+    Ok(PreflightReport {
         certificates,
         warnings,
         cluster_secret,
@@ -112,13 +116,13 @@ pub fn look(wall_us: u64, config: &Config, path: &Path) -> Result<Fit, ServerErr
     })
 }
 
-/// Looks whether the rows of a node that does not run are damaged. A start reads them itself, and need not ask. What is not
-/// certain is said.
-pub fn look_into_rows(config: &Config) -> Result<Option<String>, ServerError> {
-    let looked = look_at_rows(&rows_of(&config.data_folder), ROWS_READ_MAX_BYTES);
+/// Checks the row store of a stopped node for corruption, and returns a warning if it read only a part. A starting node
+/// does not need this check, because it reads the rows itself.
+pub fn check_row_store(config: &Config) -> Result<Option<String>, ServerError> {
+    let looked = check_row_store(&rows_of(&config.data_folder), ROWS_READ_MAX_BYTES);
     match looked.map_err(StartError::from)? {
-        Looked::Through => Ok(None),
-        Looked::AtSome => Ok(Some(
+        CheckCoverage::Complete => Ok(None),
+        CheckCoverage::Partial => Ok(Some(
             "the node did not shut down cleanly, so it may read all rows when it starts; this check read only the \
              first GiB and found no corruption"
                 .to_owned(),
@@ -126,7 +130,7 @@ pub fn look_into_rows(config: &Config) -> Result<Option<String>, ServerError> {
     }
 }
 
-fn may(folder: &Path, wanted: Access) -> Result<(), Errno> {
+fn check_access(folder: &Path, wanted: Access) -> Result<(), Errno> {
     access(folder, wanted | Access::EXEC_OK)
 }
 
@@ -138,7 +142,7 @@ fn failed(folder: &Path) -> impl FnOnce(Errno) -> StartError {
     }
 }
 
-fn warnings(config: &Config, name: NodeName, beginning: Beginning) -> Vec<String> {
+fn warnings(config: &Config, name: NodeName, beginning: FirstLayoutState) -> Vec<String> {
     let mut warnings = Variables::of_process().warnings();
     for folder in &config.block_folder {
         let total = total_bytes([folder.path.as_path()]);
@@ -146,18 +150,19 @@ fn warnings(config: &Config, name: NodeName, beginning: Beginning) -> Vec<String
         warnings.extend(total.and_then(|total| excess(&what, folder.capacity.0, total)));
     }
     let me = config.initial_layout.nodes.iter().find(|node| node.id == name);
-    // Later on it is the cluster's layout that says what a node offers.
-    if let Some(me) = me.filter(|_| beginning != Beginning::Same) {
+    // After the first start, the cluster's current layout determines the capacity.
+    if let Some(me) = me.filter(|_| beginning != FirstLayoutState::Same) {
         let total = total_bytes(config.disks());
         let what = "capacity_bytes of this node in [initial_layout]";
         warnings.extend(total.and_then(|total| excess(what, me.capacity_bytes, total)));
     }
-    warnings.extend(strangers(config));
+    warnings.extend(ownership_warning(config));
     warnings
 }
 
-/// Root may read what the node's user may not: files that belong to somebody else than the data folder.
-fn strangers(config: &Config) -> Option<String> {
+/// When running as root, warns about a file whose owner differs from that of the data directory, because the node's
+/// user may be unable to read it.
+fn ownership_warning(config: &Config) -> Option<String> {
     let data = &config.data_folder;
     let owner = stat(data).ok()?.st_uid;
     let user = rustix::process::geteuid();

@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use trellis_cluster::Standing;
+use trellis_cluster::PeerTrust;
 use trellis_cluster::folder::{FolderError, read_public};
 use trellis_env::Env;
 use trellis_env::secret_file::{self, SecretFileError};
@@ -67,7 +67,7 @@ impl Provisional {
         mut self,
         env: &Env,
         mesh: &Arc<Mesh>,
-        standing: &Arc<Standing>,
+        standing: &Arc<PeerTrust>,
     ) -> impl Future<Output = ()> + Send + use<> {
         if let Some(caller) = self.caller {
             standing.refuse_as_wrong_cluster(&self.explain(caller));

@@ -1,4 +1,4 @@
-//! The threads that nodes run on.
+//! The Tokio runtimes on which nodes run.
 
 use std::io;
 use std::sync::LazyLock;
@@ -6,26 +6,30 @@ use std::sync::LazyLock;
 use rustix::process::{Resource, Rlimit, getrlimit, nice, setrlimit};
 use tokio::runtime::{Builder, Handle, Runtime};
 
-/// Builds without optimisation keep so much on the stack that the usual 2 MiB overflow.
+/// Unoptimised builds overflow the default stack of 2 MiB.
 const STACK_BYTES: usize = 16 << 20;
-/// A thread that is so much nicer gets a ninth of what another one gets, where both want one processor.
-const DOWNLOADS_NICER_BY: i32 = 10;
+/// When two threads compete for a CPU, this nice increment gives one of them a ninth of the other's time.
+const DOWNLOADS_NICE_INCREMENT: i32 = 10;
 
-/// A runtime for nodes, which may open as many files as the system lets them: each connection of a client is one.
+/// Builds a runtime for nodes, and raises the limit of open files to its maximum, because every client connection uses
+/// one.
 pub(crate) fn runtime() -> io::Result<Runtime> {
     let limit = getrlimit(Resource::Nofile);
     let current = limit.maximum;
-    // With fewer, the log tells what could not be opened.
+    // If this fails, the node logs any later failure to open a file.
     let _ = setrlimit(Resource::Nofile, Rlimit { current, ..limit });
     builder().build()
 }
 
-/// Where all nodes of the process send large bodies. The kernel lets other requests go first; on Linux each thread has a nice
-/// value of its own (setpriority(2)).
+/// The low-priority runtime on which all nodes of the process send large bodies, so that the kernel schedules other
+/// requests first. On Linux, each thread has its own nice value (setpriority(2)).
 pub(super) fn downloads() -> Option<Handle> {
     static DOWNLOADS: LazyLock<Option<Runtime>> = LazyLock::new(|| {
-        let give_way = || _ = nice(DOWNLOADS_NICER_BY);
-        let built = builder().thread_name("downloads").on_thread_start(give_way).build();
+        let lower_priority = || _ = nice(DOWNLOADS_NICE_INCREMENT);
+        let built = builder()
+            .thread_name("downloads")
+            .on_thread_start(lower_priority)
+            .build();
         let warn = |error: &io::Error| tracing::warn!(%error, "cannot start the download threads; downloads will share threads with other requests");
         built.inspect_err(warn).ok()
     });

@@ -8,15 +8,16 @@ use serde::Serialize;
 use trellis_cluster::folder::{FolderError, NodeFolder};
 use trellis_cluster::salvage::{SalvageError, Salvaged, salvage};
 use trellis_env::Env;
-use trellis_env::ownership::create_folders;
+use trellis_env::ownership::create_dirs;
 use trellis_storage::salvage::Remains;
 
-/// Directories beside `rows`: the copy of the index, the new store until it is complete, and the prefix of the damaged store.
+/// Directories next to `rows`: the copy of the index, the new store until it is complete, and the prefix of the damaged
+/// store.
 const SCRATCH: &str = "rows.scratch";
 const SALVAGED: &str = "rows.salvaged";
 const DAMAGED: &str = "rows.damaged";
 
-/// What a salvage is to do.
+/// The options of a salvage.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Options {
     /// Replace the store, rather than only report.
@@ -25,7 +26,7 @@ pub(crate) struct Options {
     pub(crate) no_intact_replica: bool,
 }
 
-/// What is lost and what remains.
+/// The lost and the surviving data.
 #[derive(Debug, Serialize)]
 pub(crate) struct Report {
     /// The parts of the log that are lost.
@@ -124,7 +125,7 @@ fn failed(path: &Path) -> impl FnOnce(io::Error) -> Error {
 
 fn create_empty(path: &Path) -> Result<(), Error> {
     remove(path)?;
-    create_folders(path).map_err(failed(path))
+    create_dirs(path).map_err(failed(path))
 }
 
 fn remove(path: &Path) -> Result<(), Error> {

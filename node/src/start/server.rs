@@ -1,10 +1,10 @@
-//! `trellis server`: one node of a cluster, as its configuration file says.
+//! `trellis server`: starts one node of a cluster from its configuration.
 
 use std::path::Path;
 
 use tokio::net::TcpListener;
 use trellis_admin::metrics::MetricsPort;
-use trellis_cluster::first_layout::Beginning;
+use trellis_cluster::first_layout::FirstLayoutState;
 use trellis_cluster::folder::NodeFolder;
 use trellis_config::{ADMIN_PORT, AdminListen, Config, ConfigError, K2vConfig, kept_layout};
 use trellis_env::{Boxed, Env};
@@ -30,7 +30,7 @@ pub enum ServerError {
     Start(#[from] StartError),
 }
 
-/// Where a node is reached, all taken.
+/// The bound sockets of a node.
 #[derive(Debug)]
 pub struct Listeners {
     s3: TcpListener,
@@ -64,7 +64,7 @@ impl Listeners {
                 Some(address) => Some(listen(address, "Prometheus").await?),
                 None => None,
             },
-            // The last: one that nobody asked for must not take a port that is needed.
+            // Bound last, so that the default admin port cannot take a port that was configured for something else.
             admin: listen_for_admin(config).await?,
         })
     }
@@ -99,8 +99,8 @@ pub async fn start(env: &Env, config: &Config, path: &Path) -> Result<Node, Serv
 
 /// Like [`start`], and also serves the K2V API if it is configured.
 pub async fn start_with_k2v(env: &Env, config: &Config, k2v: &K2vConfig, path: &Path) -> Result<Node, ServerError> {
-    let fit = preflight::look(env.clock.wall_us(), config, path)?;
-    fit.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+    let report = preflight::run(env.clock.wall_us(), config, path)?;
+    report.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     let first = FirstStart::of(config, path)?;
     let folder = NodeFolder::open(&config.data_folder).map_err(StartError::from)?;
     let Listeners {
@@ -111,31 +111,31 @@ pub async fn start_with_k2v(env: &Env, config: &Config, k2v: &K2vConfig, path: &
         metrics,
         admin,
     } = Listeners::open_with_k2v(config, k2v).await?;
-    if fit.beginning == Beginning::Corrected {
-        let corrected = folder.correct_first_layout(&fit.layout.hash(), env, config.storage.clone());
+    if report.beginning == FirstLayoutState::Corrected {
+        let corrected = folder.correct_first_layout(&report.layout.hash(), env, config.storage.clone());
         corrected.map_err(StartError::from)?;
         tracing::info!("initial layout replaced, because no data was stored yet and no other node had joined");
     }
-    let admin = admin.map(|listener| AdminPort::new(listener, fit.certificates.clone()));
+    let admin = admin.map(|listener| AdminPort::new(listener, report.certificates.clone()));
     let console = admin.as_ref().map(|admin| admin.url.clone());
-    let k2v_port = k2v_listener.map(|listener| Port::new(listener, fit.certificates.clone()));
+    let k2v_port = k2v_listener.map(|listener| Port::new(listener, report.certificates.clone()));
     let setup = Setup {
         folder,
-        layout: fit.layout,
+        layout: report.layout,
         addresses: config.initial_layout.addresses(),
         advertise: config.links.advertise.clone(),
-        cluster_secret: fit.cluster_secret,
+        cluster_secret: report.cluster_secret,
         link,
         metrics: metrics.map(|listener| MetricsPort {
             listener,
-            certificates: fit.certificates.clone().filter(|_| config.metrics.tls),
+            certificates: report.certificates.clone().filter(|_| config.metrics.tls),
         }),
         s3: Ports {
-            s3: Port::new(s3, fit.certificates.clone()),
-            websites: websites.map(|listener| Port::new(listener, fit.certificates.clone())),
+            s3: Port::new(s3, report.certificates.clone()),
+            websites: websites.map(|listener| Port::new(listener, report.certificates.clone())),
             admin,
             domain: config.website.domain.clone(),
-            certificates: fit.certificates,
+            certificates: report.certificates,
         },
         settings: config.settings(),
     };

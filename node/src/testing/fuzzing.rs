@@ -1,10 +1,10 @@
-//! Entry points for those who feed arbitrary bytes to this crate's readers (`verification/src/fuzz`).
+//! Fuzzing entry points for the node's decoders, used by `verification/src/fuzz`.
 //!
-//! Whatever the bytes are, a reader gives a value or an error, and a value that is written again is read as the same. An
-//! entry point panics if that is not so. They are in every build: behind a feature, the whole node would be compiled once more
-//! for the tests that go through them.
+//! For any input, a decoder must return a value or an error, and encoding and decoding that value must reproduce it. An
+//! entry point panics otherwise. The entry points are in every build, because a feature would compile the node a second
+//! time for the tests that use them.
 //!
-//! Values that nobody chose can be made as well, of any type ([`Choices`]), and held against the same laws.
+//! [`Choices`] generates arbitrary values of any type, which can be checked against the same properties.
 
 mod choices;
 
@@ -16,17 +16,17 @@ use clap::Parser;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use trellis_cluster::anti_entropy::scrub_log::ScrubLog;
-use trellis_cluster::gossip::{Question, Response};
+use trellis_cluster::gossip::{LayoutRequest, LayoutResponse};
 use trellis_cluster::peers::logs::{self, Greeting};
-use trellis_cluster::peers::standing::Greeted;
+use trellis_cluster::peers::trust::GreetingReply;
 use trellis_cluster::{Dates, decode, encode};
 use trellis_config::Config;
-use trellis_config::membership::{Asked, Told};
+use trellis_config::membership::{ContactsReply, ContactsRequest};
 use trellis_link::Lane;
 use trellis_link::frame::{Batch, Frame, HEADER_BYTES, Header};
 use trellis_link::handshake::{decode_claims, decode_lane, encode_claims};
 use trellis_link::tls::{decode_key, encode_key};
-use trellis_spec::peer::{Answer, Envelope};
+use trellis_spec::peer::{CallReply, Envelope};
 use trellis_storage::blocks::packing::Form;
 use trellis_storage::disks::claim::{Marker, Record};
 use trellis_storage::log::format::{
@@ -37,10 +37,16 @@ use trellis_storage::{BLOCK_MAX_BYTES, Change};
 use crate::cli::Cli;
 
 pub use choices::Choices;
-pub use trellis_cluster::is_kept;
+pub use trellis_cluster::assert_encoding_round_trip;
 pub use trellis_env::choices::is_kept_as_json;
 
-/// Bytes as they come off a connection: one frame behind the other. The first byte chooses the lane.
+#[doc(hidden)]
+pub use self::{
+    assert_encoding_round_trip as is_kept, check_json_round_trip as comes_back_as_json, check_round_trip as comes_back,
+    layout_reply as answer_about_layouts, layout_request as question_about_layouts,
+};
+
+/// Decodes a stream of frames from a peer connection. The first byte selects the lane.
 pub fn frames(data: &[u8]) {
     let Some((lane, data)) = data.split_first() else {
         return;
@@ -62,7 +68,7 @@ fn next_frame(bytes: &Bytes, lane: Lane) -> Option<(Frame, usize)> {
     Some((header.complete(bytes.slice_ref(payload)).ok()?, taken))
 }
 
-/// What a peer that connects says first: a key, and what it claims.
+/// Decodes the parts of a peer's handshake: its key and its claims.
 pub fn hellos(data: &[u8]) {
     if let Some(peer) = decode_key(data) {
         assert_eq!(encode_key(peer), data);
@@ -70,36 +76,37 @@ pub fn hellos(data: &[u8]) {
     if let Some(claims) = decode_claims(data)
         && let Some(lane) = decode_lane(claims.lane)
     {
-        let again = decode_claims(&encode_claims(lane, &claims.cluster)).expect("it was just written");
+        let again = decode_claims(&encode_claims(lane, &claims.cluster)).expect("freshly encoded claims decode");
         assert_eq!((again.lane, again.cluster), (claims.lane, claims.cluster));
     }
 }
 
-/// What a peer asks: about rows and blocks, or about layouts.
+/// Decodes every kind of request from a peer.
 pub fn questions(data: &[u8]) {
-    comes_back::<Envelope>(data);
-    comes_back::<Question>(data);
-    comes_back::<Greeting>(data);
-    comes_back::<Asked>(data);
+    check_round_trip::<Envelope>(data);
+    check_round_trip::<LayoutRequest>(data);
+    check_round_trip::<Greeting>(data);
+    check_round_trip::<ContactsRequest>(data);
 }
 
-/// What a peer answers to either.
+/// Decodes every kind of reply from a peer.
 pub fn answers(data: &[u8]) {
-    comes_back::<Answer>(data);
-    comes_back::<Response>(data);
-    comes_back::<Greeted>(data);
-    comes_back::<Option<trellis_spec::incarnation::Position>>(data);
-    comes_back::<Told>(data);
+    check_round_trip::<CallReply>(data);
+    check_round_trip::<LayoutResponse>(data);
+    check_round_trip::<GreetingReply>(data);
+    check_round_trip::<Option<trellis_spec::incarnation::Position>>(data);
+    check_round_trip::<ContactsReply>(data);
 }
 
-/// A value of the wire or of a row.
-pub fn comes_back<T: Serialize + DeserializeOwned + PartialEq + Debug>(data: &[u8]) {
+/// Decodes a message or a row, and checks that the value survives a round trip.
+pub fn check_round_trip<T: Serialize + DeserializeOwned + PartialEq + Debug>(data: &[u8]) {
     if let Ok(value) = decode::<T>(data) {
-        is_kept(&value, data.len());
+        assert_encoding_round_trip(&value, data.len());
     }
 }
 
-/// A piece of a commit log: the header of a segment, of a group, and a payload. The first byte is the number of batches.
+/// Decodes parts of a commit log: a segment header, a group header and a payload. The first byte is the number of
+/// batches.
 pub fn log(data: &[u8]) {
     if let Ok(header) = SegmentHeader::decode(data) {
         assert_eq!(SegmentHeader::decode(&header.encode()), Ok(header));
@@ -118,7 +125,7 @@ pub fn log(data: &[u8]) {
         let batch = rows.into_iter().map(|row| (row.key, row.change)).collect();
         let mut again = Vec::new();
         encode_batch(&batch, &mut again);
-        let read = decode_payload(&again.into(), 1).expect("what was just written is read");
+        let read = decode_payload(&again.into(), 1).expect("a freshly encoded batch decodes");
         assert_eq!(
             batch,
             read.into_iter().map(|row| (row.key, row.change)).collect::<Vec<_>>()
@@ -126,12 +133,13 @@ pub fn log(data: &[u8]) {
     }
 }
 
-/// What a node left for itself, beside rows and their log: marks of block folders, packed blocks, notes.
+/// Decodes the other data that a node stores: markers of block directories, the scrub log, dates, peer logs and
+/// compressed blocks.
 pub fn notes(data: &[u8]) {
-    let _ = comes_back_as_json::<Marker>(data);
-    let _ = comes_back_as_json::<Record>(data);
-    comes_back::<ScrubLog>(data);
-    comes_back::<Dates>(data);
+    let _ = check_json_round_trip::<Marker>(data);
+    let _ = check_json_round_trip::<Record>(data);
+    check_round_trip::<ScrubLog>(data);
+    check_round_trip::<Dates>(data);
     for line in String::from_utf8_lossy(data).lines() {
         let _ = logs::parse_line(line);
     }
@@ -139,14 +147,14 @@ pub fn notes(data: &[u8]) {
     assert!(block.is_none_or(|block| block.len() <= BLOCK_MAX_BYTES));
 }
 
-/// A value that is written as JSON.
-pub fn comes_back_as_json<T: Serialize + DeserializeOwned + PartialEq + Debug>(data: &[u8]) -> Option<T> {
+/// Decodes JSON, and checks that the value survives a round trip.
+pub fn check_json_round_trip<T: Serialize + DeserializeOwned + PartialEq + Debug>(data: &[u8]) -> Option<T> {
     let value = serde_json::from_slice::<T>(data).ok()?;
     is_kept_as_json(&value, data.len());
     Some(value)
 }
 
-/// A configuration file.
+/// Parses a configuration file.
 pub fn config(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     match Config::parse(&text, Path::new("trellis.toml")) {
@@ -158,7 +166,7 @@ pub fn config(data: &[u8]) {
     }
 }
 
-/// A command line, one word in each line.
+/// Parses a command line with one argument per line.
 pub fn arguments(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     if let Err(error) = Cli::try_parse_from(std::iter::once("trellis").chain(text.lines())) {
@@ -166,17 +174,17 @@ pub fn arguments(data: &[u8]) {
     }
 }
 
-/// Any question of a peer about layouts, as it is written.
-pub fn question_about_layouts(choices: &mut Choices) -> Vec<u8> {
-    encode(&choices.any::<Question>()).to_vec()
+/// An arbitrary encoded request about layouts.
+pub fn layout_request(choices: &mut Choices) -> Vec<u8> {
+    encode(&choices.any::<LayoutRequest>()).to_vec()
 }
 
-/// Any answer to one.
-pub fn answer_about_layouts(choices: &mut Choices) -> Vec<u8> {
-    encode(&choices.any::<Response>()).to_vec()
+/// An arbitrary encoded reply about layouts.
+pub fn layout_reply(choices: &mut Choices) -> Vec<u8> {
+    encode(&choices.any::<LayoutResponse>()).to_vec()
 }
 
-/// Pieces of logs as they are written.
+/// Valid parts of a commit log, as seed inputs for [`log`].
 pub fn logs() -> Vec<Vec<u8>> {
     let salt = [7; 16];
     let header = SegmentHeader {

@@ -1,5 +1,5 @@
-//! What exists for tests alone: a clock, tasks and links under a seed, and made-up values. Rows and blocks in memory stand
-//! beside the real ones, in `storage`; seeded bugs are in `env`, since the code that they break imports them.
+//! Test support: a deterministic clock, scheduler and network, fuzzing entry points, and ports. The in-memory row and
+//! block stores are in `storage`. Seeded bugs are in `env`, because the code that they break imports them.
 
 #[doc(hidden)]
 pub mod fuzzing;

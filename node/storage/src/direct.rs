@@ -1,8 +1,8 @@
-//! Writes with `O_DIRECT`, from huge pages.
+//! Writes with `O_DIRECT` from huge pages.
 //!
-//! The disk reads such a write out of the program's memory. A megabyte on the heap is 256 pages that lie anywhere, and a virtual
-//! disk may take twice as long for them as for one piece. So data are copied to a transparent huge page first. Where the kernel
-//! gives none, it is ordinary memory, aligned as direct IO wants it.
+//! The disk reads such a write directly from process memory. One MiB on the heap consists of 256 scattered pages, which
+//! can take a virtual disk twice as long as contiguous memory. Data is therefore copied to a transparent huge page
+//! first. If the kernel provides none, the buffer is ordinary memory with the alignment that direct I/O requires.
 
 use std::fs::File;
 use std::io;
@@ -14,23 +14,26 @@ use memmap2::{Advice, MmapMut};
 use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 use rustix::io::Errno;
 
-/// Direct IO wants addresses and lengths that are multiples of the disk's sectors, which are at most this large on usual disks.
+/// Direct I/O requires addresses and lengths that are multiples of the sector size, which is at most this on common
+/// disks.
 const SECTOR_MAX_BYTES: usize = 4096;
 const HUGE_PAGE_BYTES: usize = 2 << 20;
-/// So many writes are with a disk at a time. More cost memory and were no faster: writers spend most of their time in syncs.
+/// The number of concurrent direct writes per disk. More use memory without being faster, because writers spend most of
+/// their time in syncs.
 const BUFFERS: usize = 3;
 
-/// The buffers of one disk, so that a disk that hangs holds up no other. Each is mapped when it is first needed.
+/// The buffers of one disk, mapped on first use. Disks do not share buffers, so a hung disk does not block the others.
 #[derive(Default)]
 pub(crate) struct DirectWriter {
     buffers: [Mutex<Option<MmapMut>>; BUFFERS],
-    /// Spreads those who wait over the buffers.
+    /// Distributes waiting writers among the buffers.
     waits: AtomicUsize,
 }
 
 impl DirectWriter {
-    /// Writes whole sectors from the beginning of `data` to that of the file, and says how many bytes. The rest is for the page cache.
-    pub fn write(&self, file: &File, data: &[u8]) -> io::Result<usize> {
+    /// Writes the complete sectors of `data` to the start of the file, and returns their length. The caller must write
+    /// the rest through the page cache.
+    pub(crate) fn write(&self, file: &File, data: &[u8]) -> io::Result<usize> {
         let sectors = &data[..data.len() - data.len() % SECTOR_MAX_BYTES];
         let mut buffer = self.take();
         if buffer.is_none() {
@@ -40,7 +43,7 @@ impl DirectWriter {
         let start = mapped.as_ptr().addr().wrapping_neg() % HUGE_PAGE_BYTES;
         match write_through(&mut mapped[start..][..HUGE_PAGE_BYTES], file, sectors) {
             Ok(()) => Ok(sectors.len()),
-            // The file system has no direct IO, or wants another alignment (open(2), "O_DIRECT").
+            // The file system does not support direct I/O, or requires another alignment (see `O_DIRECT` in open(2)).
             Err(error) if Errno::from_io_error(&error) == Some(Errno::INVAL) => Ok(0),
             Err(error) => Err(error),
         }
@@ -55,10 +58,10 @@ impl DirectWriter {
     }
 }
 
-/// Memory in which a huge page lies, wherever it begins. What is never touched costs nothing.
+/// Maps enough memory to contain an aligned huge page. Pages that are never touched cost nothing.
 fn map() -> io::Result<MmapMut> {
     let mapped = MmapMut::map_anon(2 * HUGE_PAGE_BYTES)?;
-    // A kernel without transparent huge pages refuses.
+    // This fails on a kernel without transparent huge pages.
     let _ = mapped.advise(Advice::HugePage);
     Ok(mapped)
 }
@@ -66,10 +69,10 @@ fn map() -> io::Result<MmapMut> {
 fn write_through(buffer: &mut [u8], file: &File, sectors: &[u8]) -> io::Result<()> {
     let flags = fcntl_getfl(file)?;
     fcntl_setfl(file, flags | OFlags::DIRECT)?;
-    let mut pieces = (0..).step_by(buffer.len()).zip(sectors.chunks(buffer.len()));
-    let written = pieces.try_for_each(|(at, piece)| {
-        let copy = &mut buffer[..piece.len()];
-        copy.copy_from_slice(piece);
+    let mut chunks = (0..).step_by(buffer.len()).zip(sectors.chunks(buffer.len()));
+    let written = chunks.try_for_each(|(at, chunk)| {
+        let copy = &mut buffer[..chunk.len()];
+        copy.copy_from_slice(chunk);
         file.write_all_at(copy, at)
     });
     fcntl_setfl(file, flags)?;

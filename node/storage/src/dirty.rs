@@ -1,9 +1,13 @@
-//! The rows that are visible and not yet in the index: where group commit keeps its promises.
+//! The rows that are visible but not yet in the index, and the queue for group commit.
 //!
-//! A batch passes three stages. *Visible*: it has a position, its rows answer reads, it waits in the queue.
-//! *Durable*: the group that holds it is on disk. *Settled*: the index (or, in the twin, the durable map) has it, and
-//! the rows leave this table unless a later batch changed them again. Rows found here that are not durable yet carry
-//! their position, removals too. Pure state: the owner brings the lock, the disk and the time.
+//! A batch passes through three stages:
+//!
+//! 1. *Visible*: it has a position, reads return its rows, and it waits in the queue.
+//! 2. *Durable*: its group is on disk.
+//! 3. *Settled*: the index has its rows. They leave this table unless a later batch has changed them.
+//!
+//! A read of a change that is not yet durable, including a removal, also returns the position to wait for. This module
+//! is pure state: its owner provides locking, I/O and timing.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
@@ -13,7 +17,7 @@ use bytes::Bytes;
 
 use crate::rows::{Batch, Change, Position, Versioned};
 
-/// See the module.
+/// The unsettled rows and batches.
 #[derive(Debug, Default)]
 pub(crate) struct Dirty {
     visible: Position,
@@ -21,16 +25,16 @@ pub(crate) struct Dirty {
     settled: Position,
     rows: BTreeMap<Bytes, DirtyRow>,
     queue: VecDeque<(Position, Arc<Batch>)>,
-    /// Size of every batch that is not settled.
+    /// The size of each unsettled batch.
     sizes: VecDeque<(Position, usize)>,
     held_bytes: usize,
 }
 
 #[derive(Debug)]
 struct DirtyRow {
-    /// The batch that the index will have the row from.
+    /// The position of the batch that last changed the row.
     at: Position,
-    /// What a reader must wait for.
+    /// The position that must be durable before a reader may report the row.
     waits_for: Position,
     change: Change,
 }
@@ -42,8 +46,8 @@ pub(crate) type Group = Vec<(Position, Arc<Batch>)>;
 pub(crate) type DirtyRange = Vec<(Bytes, Versioned<Change>)>;
 
 impl Dirty {
-    /// An empty table behind a log that is durable up to `last`.
-    pub fn new(last: Position) -> Self {
+    /// An empty table for a log that is durable up to `last`.
+    pub(crate) fn new(last: Position) -> Self {
         Self {
             visible: last,
             durable: last,
@@ -52,38 +56,38 @@ impl Dirty {
         }
     }
 
-    /// The newest position given out.
-    pub fn visible(&self) -> Position {
+    /// The newest assigned position.
+    pub(crate) fn visible(&self) -> Position {
         self.visible
     }
 
-    /// Everything up to here is in the index.
-    pub fn settled(&self) -> Position {
+    /// The position up to which all batches are in the index.
+    pub(crate) fn settled(&self) -> Position {
         self.settled
     }
 
-    /// Bytes of keys and values in batches that are not settled.
+    /// The bytes of keys and values in unsettled batches.
     pub(crate) fn held_bytes(&self) -> usize {
         self.held_bytes
     }
 
-    /// Whether nothing waits for the disk to begin.
-    pub fn is_idle(&self) -> bool {
+    /// Whether the write queue is empty.
+    pub(crate) fn is_idle(&self) -> bool {
         self.queue.is_empty()
     }
 
-    /// The batches that wait for the disk to begin.
+    /// The batches in the write queue.
     pub(crate) fn queued(&self) -> impl ExactSizeIterator<Item = &Batch> {
         self.queue.iter().map(|(_, batch)| batch.as_ref())
     }
 
     /// Makes the batch visible and puts it in the queue.
-    pub fn apply(&mut self, batch: Batch) -> Position {
+    pub(crate) fn apply(&mut self, batch: Batch) -> Position {
         self.enqueue(batch, Position(self.visible.0 + 1))
     }
 
-    /// Puts rows in the queue that are durable already, elsewhere and unchanged: readers need not wait for the copy.
-    pub fn copy(&mut self, batch: Batch) -> Position {
+    /// Queues a copy of rows that are already durable elsewhere in the log. Readers need not wait for it.
+    pub(crate) fn copy(&mut self, batch: Batch) -> Position {
         self.enqueue(batch, Position::default())
     }
 
@@ -104,14 +108,14 @@ impl Dirty {
         self.visible
     }
 
-    /// The change of this row that the index does not have.
-    pub fn get(&self, key: &[u8]) -> Option<Versioned<Change>> {
+    /// The unsettled change of this row, if any.
+    pub(crate) fn get(&self, key: &[u8]) -> Option<Versioned<Change>> {
         self.rows.get(key).map(|row| self.versioned(row))
     }
 
-    /// Changed rows with `from <= key < to`, up to and including the one that is the `limit`-th with a value: merged
-    /// with anything else, no row behind that one is among the first `limit`.
-    pub fn range(&self, from: &[u8], to: &[u8], limit: usize) -> DirtyRange {
+    /// The changed rows with `from <= key < to`, up to and including the `limit`-th that has a value. No later row can
+    /// be among the first `limit` rows of a merge with the index.
+    pub(crate) fn range(&self, from: &[u8], to: &[u8], limit: usize) -> DirtyRange {
         let mut found = Vec::new();
         let mut values = 0;
         if from >= to {
@@ -139,7 +143,7 @@ impl Dirty {
         }
     }
 
-    /// The batches that the next group takes: as many as fit into `max_bytes`, at least one if there is any.
+    /// Dequeues as many batches as fit into `max_bytes`, but at least one unless the queue is empty.
     pub(crate) fn take_group(&mut self, max_bytes: usize) -> Group {
         let mut group = Vec::new();
         let mut bytes = 0;
@@ -154,20 +158,20 @@ impl Dirty {
         group
     }
 
-    /// Puts a group that was taken last back to the front of the queue.
-    pub(crate) fn put_back(&mut self, group: Group) {
+    /// Returns the most recently dequeued group to the front of the queue.
+    pub(crate) fn requeue(&mut self, group: Group) {
         for waiting in group.into_iter().rev() {
             self.queue.push_front(waiting);
         }
     }
 
-    /// The groups taken up to `position` are on disk.
+    /// Records that all groups up to `position` are durable.
     pub(crate) fn flushed(&mut self, position: Position) {
         self.durable = self.durable.max(position);
     }
 
-    /// The index has these rows as of `position`.
-    pub fn settle<'a>(&mut self, position: Position, keys: impl IntoIterator<Item = &'a Bytes>) {
+    /// Records that the index has these rows as of `position`.
+    pub(crate) fn settle<'a>(&mut self, position: Position, keys: impl IntoIterator<Item = &'a Bytes>) {
         self.settled = self.settled.max(position);
         for key in keys {
             if self.rows.get(key).is_some_and(|row| row.at <= position) {
@@ -179,7 +183,7 @@ impl Dirty {
     }
 }
 
-/// Bytes of keys and values.
+/// The total bytes of the batch's keys and values.
 pub(crate) fn content_bytes(batch: &Batch) -> usize {
     let bytes = |(key, change): &(Bytes, Change)| match change {
         Change::Put(value) => key.len() + value.len(),
@@ -188,9 +192,9 @@ pub(crate) fn content_bytes(batch: &Batch) -> usize {
     batch.iter().map(bytes).sum()
 }
 
-/// The first `limit` rows of `settled` as changed by `dirty`; both in key order, `settled` at least `limit` rows plus
-/// one for each dirty one unless the range has no more. A settled row is a value of any kind that `dirty` turns into
-/// one of its own.
+/// Overlays `dirty` on `settled`, and returns the first `limit` rows. Both must be in key order. Unless its range is
+/// exhausted, `settled` must have `limit` rows plus one per dirty row. `fresh` converts a dirty value to the type of
+/// the settled values.
 pub(crate) fn merge<T>(
     settled: Vec<(Bytes, T)>,
     dirty: DirtyRange,
@@ -270,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_waits_for_a_copy_but_its_batch_is_written_and_settled() {
+    fn copied_rows_are_written_and_settled_without_delaying_readers() {
         let mut dirty = Dirty::new(Position(5));
         let at = dirty.copy(vec![put("a", "1")]);
         assert_eq!(dirty.get(b"a").unwrap().written_at, Position(0));
@@ -282,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_take_what_fits_and_never_nothing() {
+    fn group_respects_size_limit_but_has_at_least_one_batch() {
         let mut dirty = Dirty::new(Position(0));
         for _ in 0..5 {
             dirty.apply(vec![put("key", "value")]);
@@ -296,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn a_merge_overlays_and_covers_removals_in_what_it_looked_at() {
+    fn merge_overlays_dirty_rows_and_position_covers_scanned_removals() {
         let settled = vec![row("a", "old"), row("b", "old"), row("d", "old")];
         let mut dirty = Dirty::new(Position(0));
         dirty.apply(vec![put("b", "new")]);

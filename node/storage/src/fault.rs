@@ -24,8 +24,8 @@ pub enum StorageFault {
 }
 
 impl StorageFault {
-    /// The fault, if the error shows that the kernel rejected an operation without attempting it. The operation can then be
-    /// repeated. This never applies to the error of a sync: see [`sync_failed`].
+    /// The fault, if the error shows that the kernel rejected an operation without attempting it. The operation can
+    /// then be repeated. This never applies to the error of a sync: see [`sync_failed`].
     pub fn temporary(error: &io::Error) -> Option<Self> {
         match Errno::from_io_error(error) {
             Some(Errno::MFILE | Errno::NFILE) => Some(Self::NoDescriptors),
@@ -46,8 +46,8 @@ impl StorageFault {
     }
 }
 
-/// Keeps the error of a sync from passing as temporary. For example, ext4 returns `EROFS` once it has aborted its journal, and
-/// the data may then be lost even if a later sync succeeds.
+/// Keeps the error of a sync from passing as temporary. For example, ext4 returns `EROFS` once it has aborted its
+/// journal, and the data may then be lost even if a later sync succeeds.
 pub(crate) fn sync_failed(error: io::Error) -> io::Error {
     match StorageFault::temporary(&error) {
         Some(_) => io::Error::other(format!("a sync failed: {error}")),

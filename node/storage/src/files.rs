@@ -1,8 +1,8 @@
-//! The few file operations that storage is built on, as a trait.
+//! The file operations that storage is built on, as traits.
 //!
-//! The commit log and the block files say when data must reach the disk and in which order. [`RealFiles`] does it on
-//! Linux; the simulated disk (`memory/files.rs`) writes it down, so that the power can be cut after every single step
-//! and the very same code run on what is left.
+//! The commit log and the block files determine when and in which order data must be durable. [`RealFiles`] performs
+//! the operations on Linux. The simulated disk (`memory/files.rs`) records them, so that tests can cut the power after
+//! any step and run the same code on the result.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSliceMut};
@@ -13,7 +13,7 @@ use std::sync::Arc;
 use rustix::buffer::spare_capacity;
 use rustix::fs::{FallocateFlags, StatVfs, XattrFlags, fallocate, fgetxattr, fsetxattr, fstat, stat, statvfs};
 use rustix::io::{Errno, ReadWriteFlags, pread, preadv2};
-use trellis_env::ownership::{follow, follow_folder};
+use trellis_env::ownership::{inherit_dir_owner, inherit_owner};
 
 use crate::direct::DirectWriter;
 use crate::fault::{StorageFault, sync_failed};
@@ -54,30 +54,30 @@ impl Inodes {
     }
 }
 
-/// A file system. Nothing is durable before the file's `sync_data` and its folder's `sync_folder` returned.
+/// A file system. A file is durable only after its `sync_data` and its directory's `sync_dir` have returned.
 ///
-/// Where one of them failed, what it was to bring to the disk may still be read, as long as the kernel keeps it in memory, and
-/// the next one may succeed without writing it. So nothing is built upon a file whose sync failed, not even by a later
-/// process: what is needed of it is written to another file.
+/// After a failed sync, the data may remain readable from the page cache, and the next sync may succeed without writing
+/// it. Nothing may therefore rely on a file whose sync failed, even in a later process: data that is still needed must
+/// be written to a new file.
 pub(crate) trait Files: Send + Sync {
-    /// Makes a folder; its parent exists. Nothing happens when it is there.
-    fn create_folder(&self, path: &Path) -> io::Result<()>;
-    /// Names in a folder, sorted.
+    /// Creates a directory unless it exists. Its parent must exist.
+    fn create_dir(&self, path: &Path) -> io::Result<()>;
+    /// The sorted names in a directory.
     fn list(&self, path: &Path) -> io::Result<Vec<String>>;
     /// Opens a file.
     fn open(&self, path: &Path, mode: OpenFor) -> io::Result<Arc<dyn FileHandle>>;
-    /// Opens a file to read it, if the kernel knows of it already; nothing where it would have to ask the disk.
+    /// Opens a file for reading if that needs no disk I/O.
     fn open_cached(&self, _: &Path) -> Option<Arc<dyn FileHandle>> {
         None
     }
-    /// The length of a file, some number for a folder, or nothing when there is neither.
+    /// The length of a file, an arbitrary number for a directory, or `None` if the path does not exist.
     fn size(&self, path: &Path) -> io::Result<Option<u64>>;
-    /// Gives a file another name, replacing what had it.
+    /// Renames a file, replacing any file at `to`.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Removes a file.
     fn remove(&self, path: &Path) -> io::Result<()>;
-    /// Returns when the folder's entries (created, renamed, removed) are on disk.
-    fn sync_folder(&self, path: &Path) -> io::Result<()>;
+    /// Makes the directory's created, renamed and removed entries durable.
+    fn sync_dir(&self, path: &Path) -> io::Result<()>;
     /// Bytes that may still be written to the disk of this path.
     fn free_bytes(&self, path: &Path) -> io::Result<u64>;
     /// The inodes of the file system, if it limits and reports them.
@@ -88,63 +88,62 @@ pub(crate) trait Files: Send + Sync {
     fn is_read_only(&self) -> bool {
         false
     }
-    /// Whether what lies at the path of the folder that these files are below is still that folder.
+    /// Whether the path of the root directory still leads to the directory that was opened.
     fn is_at_its_path(&self) -> io::Result<bool> {
         Ok(true)
     }
-    /// Whether the machine finds that folder at the same path as this process; nothing where that is not known.
-    fn is_where_the_machine_has_it(&self) -> Option<bool> {
+    /// Whether the host sees the root directory at the same path as this process, or `None` if that is unknown.
+    fn matches_host_mount(&self) -> Option<bool> {
         None
     }
 }
 
-/// Large files are written in pieces of this size. For a megabyte in one call the kernel looks for large folios of
-/// its page cache; on the virtual machine where this was measured that cost 2.5 ms of processor time, in pieces far less.
-const WRITE_PIECE_BYTES: usize = 256 << 10;
+/// Large writes are split into chunks of this size. For a 1 MiB write, the kernel searches for large page cache folios,
+/// which cost 2.5 ms of CPU time on a virtual machine, far more than smaller writes.
+const WRITE_CHUNK_BYTES: usize = 256 << 10;
 
-/// The attribute that holds checksums: with a short name it fits into the inode.
-const SUMS: &str = "user.sums";
+/// The extended attribute for checksums. Its name is short so that it fits into the inode.
+const CHECKSUMS_ATTRIBUTE: &str = "user.sums";
 const SUMS_MAX_BYTES: usize = 1 << 10;
 
 /// An open file. All methods may be called from several threads.
 pub(crate) trait FileHandle: Send + Sync {
-    /// At most `bytes` bytes from `offset`; fewer only at the end of the file.
+    /// Reads `bytes` bytes at `offset`, or fewer at the end of the file.
     fn read_at(&self, offset: u64, bytes: usize) -> io::Result<Vec<u8>>;
-    /// Fills `data` from `offset` with what the kernel has in memory; false if that is not all of it.
+    /// Fills `data` from the page cache at `offset`. Returns `false` if any of it is not cached.
     fn read_cached(&self, _offset: u64, _data: &mut [u8]) -> bool {
         false
     }
-    /// Whether the file has no name any more, or that is not known. Does not wait for the disk.
+    /// Whether the file has been unlinked, or its state is unknown. This does not wait for the disk.
     fn is_removed(&self) -> bool {
         true
     }
     /// Writes all of `data` at `offset`.
     fn write_at(&self, offset: u64, data: &[u8]) -> io::Result<()>;
-    /// Writes all of a new file, past the page cache where the file system can. It has to be synced all the same.
+    /// Writes the content of a new file, bypassing the page cache if possible. The file must still be synced.
     fn write_uncached(&self, data: &[u8], _: &DirectWriter) -> io::Result<()> {
         self.write_at(0, data)
     }
-    /// Makes the file `bytes` long, at least; what is new reads as zeros and has room on the disk, so that a later
-    /// `sync_data` need not wait for the file system to find some.
+    /// Extends the file with zeros to at least `bytes` and allocates the space, so that a later `sync_data` need not
+    /// wait for allocation.
     fn reserve(&self, bytes: u64) -> io::Result<()>;
-    /// Cuts the file to `bytes`.
+    /// Truncates the file to `bytes`.
     fn truncate(&self, bytes: u64) -> io::Result<()>;
     /// The file's length.
     fn size(&self) -> io::Result<u64>;
-    /// Returns when content and length are on disk.
+    /// Makes the content and the length durable.
     fn sync_data(&self) -> io::Result<()>;
-    /// The checksums that were kept beside the file; nothing where the file system cannot, or none were.
+    /// The checksums in the file's extended attribute, or `None` if there are none or attributes are unsupported.
     fn sums(&self) -> io::Result<Option<Vec<u8>>> {
         Ok(None)
     }
-    /// Keeps checksums beside the file.
-    fn keep_sums(&self, _: &[u8]) -> io::Result<()> {
+    /// Stores checksums in the file's extended attribute.
+    fn set_checksums(&self, _: &[u8]) -> io::Result<()> {
         Ok(())
     }
 }
 
-/// Writes a small file so that after a power cut there is either the old content, or the new, or no file if there was
-/// none. `path` has a name and a parent.
+/// Replaces a small file atomically and durably. `path` must have a file name and a parent.
 pub(crate) fn replace_file(files: &dyn Files, path: &Path, data: &[u8]) -> io::Result<()> {
     let fresh = path.with_extension("new");
     if files.size(&fresh)?.is_some() {
@@ -154,25 +153,25 @@ pub(crate) fn replace_file(files: &dyn Files, path: &Path, data: &[u8]) -> io::R
     file.write_at(0, data)?;
     file.sync_data()?;
     files.rename(&fresh, path)?;
-    files.sync_folder(parent(path))
+    files.sync_dir(parent(path))
 }
 
-/// Returns when all names that can be seen in a folder are on disk, also those whose sync failed in an earlier process. A sync
-/// alone would not do: only a folder that changes is written. The change is a file at `scratch` that comes and goes.
-pub(crate) fn renew_folder(files: &dyn Files, scratch: &Path) -> io::Result<()> {
-    change_folder(files, scratch)?;
-    files.sync_folder(parent(scratch))
+/// Makes all visible entries of a directory durable, including those whose sync failed in an earlier process. A sync
+/// writes only a modified directory, so this first creates and removes the file `scratch`.
+pub(crate) fn force_dir_sync(files: &dyn Files, scratch: &Path) -> io::Result<()> {
+    touch_dir(files, scratch)?;
+    files.sync_dir(parent(scratch))
 }
 
 /// Creates and removes a file at `scratch`, so that the next sync of its directory has something to write.
-pub(crate) fn change_folder(files: &dyn Files, scratch: &Path) -> io::Result<()> {
+pub(crate) fn touch_dir(files: &dyn Files, scratch: &Path) -> io::Result<()> {
     if files.size(scratch)?.is_none() {
         files.open(scratch, OpenFor::Create)?;
     }
     files.remove(scratch)
 }
 
-/// The content of a small file, or nothing when there is none.
+/// Reads a small file. Returns `None` if it does not exist.
 pub(crate) fn read_file(files: &dyn Files, path: &Path) -> io::Result<Option<Vec<u8>>> {
     let Some(bytes) = files.size(path)? else {
         return Ok(None);
@@ -181,7 +180,7 @@ pub(crate) fn read_file(files: &dyn Files, path: &Path) -> io::Result<Option<Vec
     files.open(path, OpenFor::Read)?.read_at(0, bytes).map(Some)
 }
 
-/// Whether something failed for want of room.
+/// Whether the error means that the disk or the quota is full.
 pub(crate) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
@@ -192,18 +191,18 @@ pub(crate) fn is_temporary(error: &io::Error) -> bool {
 }
 
 pub(crate) fn parent(path: &Path) -> &Path {
-    path.parent().expect("storage only names files inside folders")
+    path.parent().expect("storage paths always have a parent directory")
 }
 
-/// The file system of the machine.
+/// The real file system.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct RealFiles;
 
 impl Files for RealFiles {
-    fn create_folder(&self, path: &Path) -> io::Result<()> {
+    fn create_dir(&self, path: &Path) -> io::Result<()> {
         match fs::create_dir(path) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-            made => made.map(|()| follow_folder(path)),
+            created => created.map(|()| inherit_dir_owner(path)),
         }
     }
 
@@ -226,7 +225,7 @@ impl Files for RealFiles {
         };
         let file = options.open(path)?;
         if mode == OpenFor::Create {
-            follow(&file, || stat(parent(path)));
+            inherit_owner(&file, || stat(parent(path)));
         }
         Ok(Arc::new(RealFile(file)))
     }
@@ -247,7 +246,7 @@ impl Files for RealFiles {
         fs::remove_file(path)
     }
 
-    fn sync_folder(&self, path: &Path) -> io::Result<()> {
+    fn sync_dir(&self, path: &Path) -> io::Result<()> {
         File::open(path)?.sync_all().map_err(sync_failed)
     }
 
@@ -257,12 +256,12 @@ impl Files for RealFiles {
     }
 }
 
-/// The same for who only looks: nothing is written or removed.
+/// A view of the real file system that never modifies it.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct FilesToLookAt;
+pub(crate) struct ReadOnlyFiles;
 
-impl Files for FilesToLookAt {
-    fn create_folder(&self, _: &Path) -> io::Result<()> {
+impl Files for ReadOnlyFiles {
+    fn create_dir(&self, _: &Path) -> io::Result<()> {
         Err(Errno::ROFS.into())
     }
 
@@ -282,12 +281,12 @@ impl Files for FilesToLookAt {
         Err(Errno::ROFS.into())
     }
 
-    /// A start removes what was never finished; a look passes over it.
+    /// Recovery removes unfinished files. A read-only check just skips them.
     fn remove(&self, _: &Path) -> io::Result<()> {
         Ok(())
     }
 
-    fn sync_folder(&self, _: &Path) -> io::Result<()> {
+    fn sync_dir(&self, _: &Path) -> io::Result<()> {
         Ok(())
     }
 
@@ -309,7 +308,7 @@ impl FileHandle for RealFile {
                 Err(error) => return Err(error.into()),
             }
         }
-        // The vector may have got more room than it was asked for.
+        // The vector may have more capacity than was requested.
         data.truncate(bytes);
         Ok(data)
     }
@@ -331,11 +330,11 @@ impl FileHandle for RealFile {
     }
 
     fn write_at(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        let pieces = data.chunks(WRITE_PIECE_BYTES);
+        let chunks = data.chunks(WRITE_CHUNK_BYTES);
         (offset..)
-            .step_by(WRITE_PIECE_BYTES)
-            .zip(pieces)
-            .try_for_each(|(at, piece)| self.0.write_all_at(piece, at))
+            .step_by(WRITE_CHUNK_BYTES)
+            .zip(chunks)
+            .try_for_each(|(at, chunk)| self.0.write_all_at(chunk, at))
     }
 
     fn write_uncached(&self, data: &[u8], direct: &DirectWriter) -> io::Result<()> {
@@ -345,7 +344,7 @@ impl FileHandle for RealFile {
 
     fn reserve(&self, bytes: u64) -> io::Result<()> {
         match fallocate(&self.0, FallocateFlags::empty(), 0, bytes) {
-            // Some file systems cannot; the file then grows with every write.
+            // Some file systems cannot preallocate. The file then grows with every write.
             Ok(()) | Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(()),
             Err(error) => Err(error.into()),
         }
@@ -365,14 +364,14 @@ impl FileHandle for RealFile {
 
     fn sums(&self) -> io::Result<Option<Vec<u8>>> {
         let mut sums = Vec::with_capacity(SUMS_MAX_BYTES);
-        match fgetxattr(&self.0, SUMS, spare_capacity(&mut sums)) {
+        match fgetxattr(&self.0, CHECKSUMS_ATTRIBUTE, spare_capacity(&mut sums)) {
             Ok(_) => Ok(Some(sums)),
             Err(Errno::NODATA | Errno::OPNOTSUPP | Errno::RANGE) => Ok(None),
             Err(error) => Err(error.into()),
         }
     }
 
-    fn keep_sums(&self, sums: &[u8]) -> io::Result<()> {
-        Ok(fsetxattr(&self.0, SUMS, sums, XattrFlags::empty())?)
+    fn set_checksums(&self, sums: &[u8]) -> io::Result<()> {
+        Ok(fsetxattr(&self.0, CHECKSUMS_ATTRIBUTE, sums, XattrFlags::empty())?)
     }
 }

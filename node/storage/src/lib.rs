@@ -1,11 +1,20 @@
-//! What a node keeps on disk: rows and blocks.
+//! A node's local storage: rows and blocks.
 //!
-//! Rows are small and ordered; blocks are large and named by their content. Both traits have a twin in memory, which
-//! the simulation runs on, and a conformance suite that every implementation passes.
+//! [`Rows`] is an ordered map of small values with group commit. [`Blocks`] stores large immutable values by their
+//! hash. Each trait has an implementation on disk and one in memory for the simulator, and both pass the same
+//! conformance tests.
+//!
+//! # Invariants
+//!
+//! - A change that was reported as durable survives a crash or a power failure.
+//! - Corrupt data is never returned as valid, and a corrupt row is never reported as absent.
+//! - A row store that has lost commits does not open, and a missing disk is never mistaken for an empty one.
+//! - Nothing relies on a file whose sync has failed.
 //!
 //! This crate is internal: its interface can change in any release. Other programs use `trellis-node`.
 
 pub mod blocks;
+mod data_dir;
 mod direct;
 mod dirty;
 mod disk_rows;
@@ -13,7 +22,6 @@ pub mod disks;
 mod engine;
 mod fault;
 mod files;
-mod folder;
 mod index;
 pub mod log;
 mod memory;
@@ -30,21 +38,21 @@ use trellis_env::sync;
 
 pub use blocks::packing::{BlocksConfig, COMPRESSION_LEVEL_MAX, Compression};
 pub use blocks::{BLOCK_MAX_BYTES, Block, BlockName, BlockNames, Blocks, BlocksError, CachedBlock, Urgency};
+pub use data_dir::block_dirs::{BlockFolderError, FolderId};
+pub use data_dir::{DataFolder, FOLDER_FORMAT, OpenError};
+pub use data_dir::{check_format as check_data_dir_format, is_locked};
 pub use disk_rows::DiskRows;
 pub use disks::block_files::{BlockFiles, BlockSetup, DiskWatch};
-pub use disks::check_block_folders;
-pub use disks::mounts::is_where_the_machine_has_it;
-pub use disks::{BlockFolderConfig, FolderSeen, FolderState, Losing, give_up};
-pub use engine::{BATCH_MAX_BYTES, IndexStart, Opened, RowsConfig};
-pub use engine::{Looked, look as look_at_rows};
+pub use disks::check_block_dirs;
+pub use disks::mounts::matches_host_mount;
+pub use disks::{AllowedLoss, BlockDirectoryInfo, BlockFolderConfig, FolderState, declare_block_directory_lost};
+pub use engine::{BATCH_MAX_BYTES, IndexStart, OpenReport, RowsConfig};
+pub use engine::{CheckCoverage, check_row_store};
 pub use fault::StorageFault;
 pub use files::Inodes;
-pub use folder::block_folders::{BlockFolderError, FolderId};
-pub use folder::{DataFolder, FOLDER_FORMAT, OpenError};
-pub use folder::{check_format as check_folder_format, is_locked};
 pub use memory::blocks::{MemoryBlockDisk, MemoryBlocks};
 pub use memory::{FileDamage, Flush, MemoryDisk, MemoryRows, StoreFile};
 pub use peek::has_other_rows;
 pub use reverse::start_of_last;
-pub use rows::{Batch, Change, Position, Room, Rows, RowsError, Taking, Verification, Versioned};
+pub use rows::{Batch, Change, Position, Rows, RowsError, SpaceClass, Verification, Versioned, WriteAdmission};
 pub use rows::{CORRUPT_VALUE, corrupt_key};

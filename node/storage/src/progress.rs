@@ -1,88 +1,88 @@
-//! How those who wait for the disk are told.
+//! Wakes the tasks that wait for durability.
 
 use std::sync::Arc;
 
 use crate::rows::{Position, RowsError};
 use crate::sync::{Mutex, Notify, PoisonError};
 
-/// How far the log is durable, and whether it ends there.
+/// The durable position of the log, and whether the store has closed.
 ///
-/// Those who wait are woken in the order in which they came. A watch channel would wake them in an order of its own chance,
-/// which no seed reaches.
+/// Waiters are woken in arrival order. A watch channel would wake them in a random order that no simulation seed
+/// controls.
 #[derive(Debug)]
 pub(crate) struct Progress {
-    now: Mutex<Now>,
+    now: Mutex<State>,
     moved: Notify,
     ended: Notify,
 }
 
 #[derive(Debug)]
-struct Now {
+struct State {
     durable: Position,
     closed: Option<Arc<str>>,
 }
 
 impl Progress {
-    pub fn new(durable: Position) -> Self {
+    pub(crate) fn new(durable: Position) -> Self {
         Self {
-            now: Mutex::new(Now { durable, closed: None }),
+            now: Mutex::new(State { durable, closed: None }),
             moved: Notify::new(),
             ended: Notify::new(),
         }
     }
 
-    /// Everything up to `position` is on disk.
-    pub fn durable(&self, position: Position) {
+    /// Records that everything up to `position` is durable.
+    pub(crate) fn durable(&self, position: Position) {
         self.change(|now| now.durable = now.durable.max(position));
     }
 
-    /// How far that is.
-    pub fn durable_so_far(&self) -> Position {
-        self.look(|now| now.durable)
+    /// The durable position.
+    pub(crate) fn durable_so_far(&self) -> Position {
+        self.with_state(|now| now.durable)
     }
 
-    /// Nothing more will be, because of this.
-    pub fn closed(&self, why: Arc<str>) {
+    /// Records that the store has closed, and why.
+    pub(crate) fn closed(&self, why: Arc<str>) {
         self.change(|now| now.closed = Some(why));
         self.ended.notify_waiters();
     }
 
     /// Waits until the store is closed, and returns the reason.
-    pub async fn end(&self) -> RowsError {
+    pub(crate) async fn end(&self) -> RowsError {
         loop {
             let ended = self.ended.notified();
-            if let Some(why) = self.look(|now| now.closed.clone()) {
+            if let Some(why) = self.with_state(|now| now.closed.clone()) {
                 return RowsError::Closed(why.to_string());
             }
             ended.await;
         }
     }
 
-    /// Waits until everything up to `position` is on disk, or never will be.
-    pub async fn wait(&self, position: Position) -> Result<(), RowsError> {
+    /// Waits until everything up to `position` is durable, or the store has closed.
+    pub(crate) async fn wait(&self, position: Position) -> Result<(), RowsError> {
         loop {
-            // Before the look at what is, so that no change between the two is missed.
+            // Register before the check, so that no notification is missed.
             let moved = self.moved.notified();
-            if let Some(told) = self.look(|now| now.tell(position)) {
-                return told;
+            if let Some(result) = self.with_state(|now| now.result_for(position)) {
+                return result;
             }
             moved.await;
         }
     }
 
-    fn change(&self, change: impl FnOnce(&mut Now)) {
-        self.look(change);
+    fn change(&self, change: impl FnOnce(&mut State)) {
+        self.with_state(change);
         self.moved.notify_waiters();
     }
 
-    fn look<T>(&self, look: impl FnOnce(&mut Now) -> T) -> T {
-        look(&mut self.now.lock().unwrap_or_else(PoisonError::into_inner))
+    fn with_state<T>(&self, access: impl FnOnce(&mut State) -> T) -> T {
+        access(&mut self.now.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
-impl Now {
-    /// What to tell somebody who waits for `position`, if there is anything to tell yet.
-    fn tell(&self, position: Position) -> Option<Result<(), RowsError>> {
+impl State {
+    /// The result for a task that waits for `position`, or `None` if it must keep waiting.
+    fn result_for(&self, position: Position) -> Option<Result<(), RowsError>> {
         if self.durable >= position {
             return Some(Ok(()));
         }

@@ -4,8 +4,8 @@ use bytes::Bytes;
 
 use crate::rows::{Rows, RowsError};
 
-/// Returns a key from which at most `limit` rows remain before `to`: exactly `limit`, unless the range has fewer. `limit`
-/// must be positive, and the range must not change during the call.
+/// Returns a key from which at most `limit` rows remain before `to`: exactly `limit`, unless the range has fewer.
+/// `limit` must be positive, and the range must not change during the call.
 ///
 /// This bisects the key space, so it scans `limit` keys about as many times as the logarithm of the range's size.
 pub fn start_of_last(rows: &dyn Rows, from: &[u8], to: &[u8], limit: usize) -> Result<Bytes, RowsError> {

@@ -8,9 +8,9 @@ use trellis_env::tags::table::CORRUPT_KEYS;
 
 use crate::fault::StorageFault;
 
-/// Stands for a value that is lost, in scans and in the log. It is not a valid encoding of any row.
+/// Represents a lost value, in scans and in the log. It is not a valid encoding of any row.
 pub const CORRUPT_VALUE: &[u8] = b"\xfftrellis: corrupt row";
-/// Above every key.
+/// An upper bound for all keys.
 pub(crate) const KEYS_END: [u8; 64] = [u8::MAX; 64];
 
 /// The entry of a key in the table [`CORRUPT_KEYS`].
@@ -31,25 +31,25 @@ pub struct Verification {
     pub key: Bytes,
 }
 
-/// A place in the commit log. A change is durable once the log is durable up to its position.
+/// The sequence number of a batch in the commit log. A change is durable once the log is durable up to its position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Position(pub u64);
 
-/// What was found, and how far the log must be durable before it may be told to anybody.
+/// The result of a read, with the position that must be durable before the result may be reported.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Versioned<T> {
-    /// What was found.
+    /// The result.
     pub value: T,
-    /// [`Position::default`] when it is durable already.
+    /// The position to wait for, or [`Position::default`] if the result is already durable.
     pub written_at: Position,
 }
 
 /// One row's change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
-    /// The row has this value from now on.
+    /// Sets the row's value.
     Put(Bytes),
-    /// There is no such row from now on.
+    /// Removes the row.
     Remove,
 }
 
@@ -66,76 +66,78 @@ impl Change {
 /// Changes that become visible, and durable, together or not at all.
 pub type Batch = Vec<(Bytes, Change)>;
 
-/// What a batch may take of a disk that is nearly full.
+/// Which space a batch may use on a nearly full disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Room {
-    /// For new data: the space above `min_free_bytes`.
+pub enum SpaceClass {
+    /// New data may use only the space above `min_free_bytes`.
     New,
-    /// For what lets a full cluster be read and emptied: the reserve below `min_free_bytes` as well.
+    /// Writes that are needed to read or delete data on a full cluster may also use the reserve below `min_free_bytes`.
     Upkeep,
 }
 
-/// What a store takes just now.
+/// Which writes a store currently accepts, given its free space.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Taking {
-    /// Everything.
+pub enum WriteAdmission {
+    /// All writes.
     Everything,
-    /// Deletes and other upkeep, out of the reserve; no new data.
+    /// Only deletes and other maintenance, which use the reserve.
     Upkeep,
-    /// Nothing: the reserve is used up as well.
+    /// No writes, because the reserve is used up or the writer is stalled.
     Nothing,
 }
 
-/// Why the store did not do it. A failed write closes it, unless it failed for a temporary cause before anything was synced.
+/// Why a row operation failed. A failed write closes the store, unless its cause was temporary and nothing had been
+/// synced.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum RowsError {
-    /// The disk is too full for this batch; nothing was written, reads go on.
+    /// The disk is too full for this batch. Nothing was written; reads continue.
     #[error(
         "the disk that holds {folder} has less than {min_free_bytes} bytes free; free some space, or lower min_free_bytes"
     )]
     Full {
-        /// The data folder.
+        /// The directory of the row store.
         folder: String,
-        /// What must stay free.
+        /// The free space that the batch requires.
         min_free_bytes: u64,
     },
-    /// The batch is larger than any message a node accepts; nothing was written, the store goes on.
+    /// The batch is larger than any message that a node accepts. Nothing was written, and the store stays open.
     #[error("a batch of {bytes} bytes exceeds the limit of {limit}")]
     TooLarge {
-        /// Keys and values together.
+        /// The bytes of its keys and values.
         bytes: usize,
-        /// The limit it is over.
+        /// The limit.
         limit: usize,
     },
-    /// The row exists, but its value is corrupt. The row can be overwritten or removed, and other rows are not affected.
+    /// The row exists, but its value is corrupt. The row can be overwritten or removed, and other rows are not
+    /// affected.
     #[error("the row is corrupt")]
     Corrupt,
-    /// A write failed or the index is corrupt; the store answers nothing more.
+    /// A write failed, the index is corrupt, or the node is shutting down. The store rejects all further requests.
     #[error("the row store is closed: {0}")]
     Closed(String),
 }
 
-/// Why a store is closed that nothing is wrong with.
-pub(crate) const NODE_STOPS: &str = "the node is shutting down";
+/// The reason given for a store that was closed without a failure.
+pub(crate) const SHUTTING_DOWN: &str = "the node is shutting down";
 
 impl RowsError {
-    /// Is nothing wrong, but that the node stops?
+    /// Whether the only cause is that the node is shutting down.
     pub fn is_stopping(&self) -> bool {
-        matches!(self, RowsError::Closed(why) if why == NODE_STOPS)
+        matches!(self, RowsError::Closed(why) if why == SHUTTING_DOWN)
     }
 }
 
-/// Ordered rows with group commit.
+/// An ordered map of rows with group commit.
 ///
-/// `apply` makes a batch visible at once; it is durable when `durable` of its position returns. A caller that answers
-/// somebody must first wait for the position of every row version that the answer depends on (no dirty answers).
+/// [`apply`](Self::apply) makes a batch visible immediately, and [`durable`](Self::durable) waits until it is on disk.
+/// Before a caller sends a reply, it must wait for the position of every read and write that the reply depends on.
 pub trait Rows: Send + Sync {
-    /// The row's value now; that there is none can be as little durable as a value.
+    /// The row's current value. An absent row also has a position, because its removal may not be durable yet.
     fn get(&self, key: &[u8]) -> Result<Versioned<Option<Bytes>>, RowsError>;
     /// At most `limit` rows with `from <= key < to`, in key order, from one snapshot. `written_at` covers all of them,
-    /// and rows removed in that range that are not durably removed yet. A corrupt row is returned with a value that cannot be
-    /// decoded.
+    /// and rows removed in that range that are not durably removed yet. A corrupt row is returned with a value that
+    /// cannot be decoded.
     fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Versioned<Vec<(Bytes, Bytes)>>, RowsError>;
     /// The keys of the rows that [`scan`](Self::scan) would return, without reading their values.
     fn keys(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Versioned<Vec<Bytes>>, RowsError> {
@@ -143,48 +145,48 @@ pub trait Rows: Send + Sync {
         let value = value.into_iter().map(|(key, _)| key).collect();
         Ok(Versioned { value, written_at })
     }
-    /// Returns when `apply` would not block for want of memory; who waits here holds nothing that others need.
+    /// Waits until `apply` would not block for lack of memory. Call this before acquiring locks that other tasks need.
     fn ready(&self) -> Boxed<'_, Result<(), RowsError>> {
         Box::pin(std::future::ready(Ok(())))
     }
-    /// Makes the changes, which bring new data, visible and hands them to the log.
+    /// Makes a batch of new data visible, and queues it for the log.
     fn apply(&self, batch: Batch) -> Result<Position, RowsError>;
-    /// The same for changes that may take more of a disk that is nearly full. A store without a disk has no reserve.
-    fn apply_within(&self, batch: Batch, room: Room) -> Result<Position, RowsError> {
-        match room {
-            Room::New | Room::Upkeep => self.apply(batch),
+    /// Like [`apply`](Self::apply), but specifies which space the batch may use. A store without a disk has no reserve.
+    fn apply_within(&self, batch: Batch, class: SpaceClass) -> Result<Position, RowsError> {
+        match class {
+            SpaceClass::New | SpaceClass::Upkeep => self.apply(batch),
         }
     }
-    /// How often it was opened, this time included. A store without a disk is never opened by another program.
+    /// The number of times that the store has been opened, including this time. It is 0 for a store without a disk.
     fn starts(&self) -> u64 {
         0
     }
-    /// How far the log is on disk now; the beginning if the store cannot tell.
+    /// The current durable position, or the default if the store does not track it.
     fn durable_so_far(&self) -> Position {
         Position::default()
     }
-    /// What it takes just now. A store without a disk always has room.
-    fn taking(&self) -> Taking {
-        Taking::Everything
+    /// Which writes the store currently accepts. A store without a disk accepts all.
+    fn taking(&self) -> WriteAdmission {
+        WriteAdmission::Everything
     }
     /// The temporary fault for which it rejects writes as if its disk were full, if there is one.
     fn fault(&self) -> Option<StorageFault> {
         None
     }
-    /// Whether it still answers, and what it holds is still where the next start looks for it.
+    /// Checks that the store is open, and that its files are still where the next start expects them.
     fn check(&self) -> Result<(), RowsError> {
         self.get(&[]).map(drop)
     }
-    /// Verifies the checksums of the next part of the log, and rewrites or lists corrupt rows. Returns the bytes read, or `None`
-    /// when the pass is complete.
+    /// Verifies the checksums of the next part of the log, and rewrites or lists corrupt rows. Returns the bytes read,
+    /// or `None` when the pass is complete.
     fn verify(&self, _pass: &mut Verification) -> Result<Option<u64>, RowsError> {
         Ok(None)
     }
-    /// The format of what it holds. A store without a disk is never opened by an older program.
+    /// The data format. A store without a disk supports all formats, because no older version can open it.
     fn format(&self) -> u32 {
         u32::MAX
     }
-    /// Notes, durably, that it will hold what programs before this format cannot read.
+    /// Durably records that the store will hold data which versions before this format cannot read.
     fn enter_format(&self, _format: u32) -> Result<(), RowsError> {
         Ok(())
     }

@@ -1,7 +1,8 @@
 //! Reading what remains of a row store that does not open, and writing a new one.
 //!
-//! The damaged store is never changed. Its index is copied to a scratch directory and brought up to date from every readable
-//! commit. The index holds the keys of all rows and the small values, so an intact one names what the lost segments held.
+//! The damaged store is never changed. Its index is copied to a scratch directory and brought up to date from every
+//! readable commit. The index holds the keys of all rows and the small values, so an intact one names what the lost
+//! segments held.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,25 +13,25 @@ use bytes::Bytes;
 use trellis_env::Random;
 use trellis_env::tags::table::INLINE_BODIES;
 
+use crate::data_dir::OpenError;
 use crate::dirty::content_bytes;
-use crate::engine::{Engine, INDEX_FOLDER, LOG_FOLDER, RowsConfig, Step, entries};
-use crate::files::{Files, FilesToLookAt, OpenFor, RealFiles, read_file};
-use crate::folder::OpenError;
+use crate::engine::{Engine, INDEX_DIR, LOG_DIR, RowsConfig, Step, entries};
+use crate::files::{Files, OpenFor, ReadOnlyFiles, RealFiles, read_file};
 use crate::index::{Checkpoint, Entry, Index, IndexError};
 use crate::log::extent::Extent;
 use crate::log::recovery::{Commit, Scan, recover_remains};
 use crate::log::{LogRead, Segment};
 use crate::rows::{Batch, CORRUPT_VALUE, Change, KEYS_END, RowsError};
 
-/// The new log continues this far after the last known commit, and so after every lost one: peers reject a log that is shorter
-/// than they remember.
+/// The new log continues this far after the last known commit, and so after every lost one: peers reject a log that is
+/// shorter than they have seen before.
 const COMMITS_SKIPPED: u64 = 1 << 32;
 /// Keys and values in one batch of the new store.
 const BATCH_BYTES: usize = 1 << 20;
 
 /// The readable part of a damaged row store.
 pub struct Remains {
-    folder: PathBuf,
+    dir: PathBuf,
     index: Index,
     segments: BTreeMap<u64, Arc<Segment>>,
     /// Descriptions of the parts of the log that are lost.
@@ -57,11 +58,11 @@ pub struct Replacement {
 }
 
 impl Remains {
-    /// Reads the store in `folder`. `scratch` is an empty directory.
-    pub fn read(folder: &Path, scratch: &Path) -> Result<Self, OpenError> {
-        let (files, log) = (FilesToLookAt, folder.join(LOG_FOLDER));
-        let extent = Extent::read(&files, folder).map_err(OpenError::io(folder))?;
-        let index = copy_index(&folder.join(INDEX_FOLDER), scratch).map_err(OpenError::io(scratch))?;
+    /// Reads the store in `dir`. `scratch` is an empty directory.
+    pub fn read(dir: &Path, scratch: &Path) -> Result<Self, OpenError> {
+        let (files, log) = (ReadOnlyFiles, dir.join(LOG_DIR));
+        let extent = Extent::read(&files, dir).map_err(OpenError::io(dir))?;
+        let index = copy_index(&dir.join(INDEX_DIR), scratch).map_err(OpenError::io(scratch))?;
         let (chain, _) = recover_remains(&files, &log, Scan::LastSegment, &mut |_| Ok(()))?;
         // Removals in segments that were cleaned since the checkpoint cannot be replayed.
         let is_usable = |checkpoint: &Checkpoint| match (chain.segments.get(&checkpoint.segment), extent) {
@@ -90,7 +91,7 @@ impl Remains {
         if let Some(extent) = &extent {
             let first = recovered.segments.keys().next().copied().unwrap_or(1);
             losses.extend(extent.missing_head(&recovered).map(|what| (first - 1, what)));
-            let tail = extent.missing_tail(&recovered).map_err(OpenError::io(folder))?;
+            let tail = extent.missing_tail(&recovered).map_err(OpenError::io(dir))?;
             losses.extend(tail.map(|what| (u64::MAX, what)));
         } else if recovered.last < indexed || recovered.segments.is_empty() {
             losses.push((u64::MAX, format!("the log ends early, at commit {}", recovered.last)));
@@ -98,7 +99,7 @@ impl Remains {
         losses.sort();
         let extent = extent.unwrap_or_default();
         Ok(Remains {
-            folder: folder.to_owned(),
+            dir: dir.to_owned(),
             index,
             are_all_rows_known: losses.iter().all(|(lost, _)| *lost < segment),
             losses: losses.into_iter().map(|(_, what)| what).collect(),
@@ -120,15 +121,15 @@ impl Remains {
         Ok(entries.into_iter().map(|(key, _)| key).collect())
     }
 
-    /// Creates the store that replaces this one, in the empty directory `folder`.
-    pub fn replacement(&self, folder: &Path, random: Arc<dyn Random>) -> Result<Replacement, OpenError> {
+    /// Creates the store that replaces this one, in the empty directory `dir`.
+    pub fn replacement(&self, dir: &Path, random: Arc<dyn Random>) -> Result<Replacement, OpenError> {
         // The node's own reserve applies again when it starts.
         let config = RowsConfig {
             min_free_bytes: 0,
             ..RowsConfig::default()
         };
         let after = (self.starts, self.last + COMMITS_SKIPPED);
-        let (engine, _) = Engine::open_after(Arc::new(RealFiles), folder, config, random, after)?;
+        let (engine, _) = Engine::open_after(Arc::new(RealFiles), dir, config, random, after)?;
         Ok(Replacement {
             engine,
             batch: Batch::new(),
@@ -139,7 +140,7 @@ impl Remains {
     fn load(&self, key: &[u8], entry: Entry) -> Result<Remnant, OpenError> {
         let read = match (entry.value, self.segments.get(&entry.place.segment)) {
             (Some(value), _) => LogRead::Value(value),
-            (None, Some(segment)) => segment.read(entry.place, key).map_err(OpenError::io(&self.folder))?,
+            (None, Some(segment)) => segment.read(entry.place, key).map_err(OpenError::io(&self.dir))?,
             (None, None) => LogRead::Moved,
         };
         Ok(match read {
@@ -151,7 +152,7 @@ impl Remains {
 
     fn index_failed(&self, error: &IndexError) -> OpenError {
         let advice = format!("{error}; move this directory away and run the command again");
-        OpenError::io(&self.folder.join(INDEX_FOLDER))(io::Error::other(advice))
+        OpenError::io(&self.dir.join(INDEX_DIR))(io::Error::other(advice))
     }
 }
 

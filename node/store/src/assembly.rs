@@ -10,8 +10,8 @@ use trellis_cluster::events::{self, EventsError, Queue, WebhookConfig};
 use trellis_cluster::peers::active_layouts::depend_on_active_layouts;
 use trellis_cluster::trace::Recorder;
 use trellis_cluster::{
-    Collected, Collector, Coordinator, EventPeers, Forgot, LayoutsError, Life, Limits, LookAtDisks, Movers, PeerLogs,
-    Repairer, Replica, ReplicaService, Scrubber, Standing, TombstoneGc, gossip_layouts,
+    CollectionCounts, Collector, Coordinator, DiskProbe, EventPeers, IncarnationState, LayoutsError, Limits, Migrator,
+    PeerLogs, PeerTrust, PurgeCounts, Repairer, Replica, ReplicaService, Scrubber, TombstoneGc, gossip_layouts,
 };
 use trellis_env::{Boxed, Env};
 use trellis_link::{Network, PeerId};
@@ -19,7 +19,7 @@ use trellis_s3api::settings::lifecycle::DAY_MS;
 use trellis_spec::layout::{Knowledge, Layout};
 use trellis_spec::peer::Peer;
 use trellis_spec::quorum::NodeId;
-use trellis_storage::{Blocks, Opened, Rows};
+use trellis_storage::{Blocks, OpenReport, Rows};
 
 use crate::{ClusterStore, SecretWrapping, WebhookProgress};
 
@@ -27,19 +27,19 @@ use crate::{ClusterStore, SecretWrapping, WebhookProgress};
 pub struct NodeParts {
     /// The node's ID in layouts.
     pub id: NodeId,
-    /// Its public key.
+    /// The node's public key.
     pub key: PeerId,
-    /// The first layout of its cluster.
+    /// The first layout of the cluster.
     pub layout: Layout,
-    /// Its row store.
+    /// The row store.
     pub rows: Arc<dyn Rows>,
     /// The result of opening the row store.
-    pub opened: Opened,
-    /// Its block store.
+    pub opened: OpenReport,
+    /// The block store.
     pub blocks: Arc<dyn Blocks>,
-    /// The log positions that its peers have reported.
+    /// The log positions that the node's peers have reported.
     pub peer_logs: Arc<Mutex<PeerLogs>>,
-    /// Its limits.
+    /// The configured limits and timeouts.
     pub limits: Limits,
 }
 
@@ -49,7 +49,7 @@ pub struct NodeBuilder {
     key: PeerId,
     limits: Limits,
     rows: Arc<dyn Rows>,
-    standing: Arc<Standing>,
+    standing: Arc<PeerTrust>,
     replica: Replica,
     webhooks: Vec<WebhookConfig>,
     region: String,
@@ -59,11 +59,11 @@ pub struct NodeBuilder {
 /// A connected node. It serves requests, but does no background work until its [`workers`](Self::workers) run.
 #[derive(Clone)]
 pub struct AssembledNode {
-    /// Whether its peers trust it.
-    pub standing: Arc<Standing>,
-    /// Runs its quorum operations.
+    /// Whether the node's peers trust it.
+    pub standing: Arc<PeerTrust>,
+    /// Runs the node's quorum operations.
     pub coordinator: Arc<Coordinator>,
-    /// Its object store.
+    /// The object store.
     pub store: ClusterStore,
     key: PeerId,
     events: Arc<Queue>,
@@ -74,9 +74,9 @@ pub struct AssembledNode {
 #[derive(Clone, Copy, Debug)]
 pub enum GcRound {
     /// A round of the block collector.
-    Blocks(Collected),
+    Blocks(CollectionCounts),
     /// A round of the tombstone collector.
-    Tombstones(Forgot),
+    Tombstones(PurgeCounts),
 }
 
 impl NodeBuilder {
@@ -93,12 +93,12 @@ impl NodeBuilder {
             limits,
         } = parts;
         let members = layout.members.iter().map(|member| PeerId(member.key));
-        let life = Life {
+        let life = IncarnationState {
             opened_at: opened.commit_counter,
             peers: members.filter(|member| *member != key).collect(),
             peer_logs,
         };
-        let standing = Standing::tracked(env.clone(), life, opened.start_counter, &limits);
+        let standing = PeerTrust::tracked(env.clone(), life, opened.start_counter, &limits);
         let peer = Peer {
             me: id,
             knowledge: Knowledge::of(layout),
@@ -131,7 +131,7 @@ impl NodeBuilder {
 
     /// Reports the state of the node's disks to its peers.
     #[must_use]
-    pub fn with_disks(mut self, disks: LookAtDisks) -> Self {
+    pub fn with_disks(mut self, disks: DiskProbe) -> Self {
         self.replica = self.replica.with_disks(disks);
         self
     }
@@ -150,7 +150,8 @@ impl NodeBuilder {
         self
     }
 
-    /// Trusts the node's clock unconditionally. The scenarios of the model need this, because they make time pass on one node.
+    /// Trusts the node's clock unconditionally. The scenarios of the model need this, because they make time pass on
+    /// one node.
     #[must_use]
     pub fn with_unchecked_clock(self, is_unchecked: bool) -> Self {
         if is_unchecked {
@@ -159,10 +160,10 @@ impl NodeBuilder {
         self
     }
 
-    /// Connects the node, and starts greeting its peers.
+    /// Connects the node, and starts exchanging status messages with its peers.
     ///
-    /// `attach` receives the service for requests from peers. It returns the network, and a value that is passed on to the
-    /// caller.
+    /// `attach` receives the service for requests from peers. It returns the network, and a value that is passed on to
+    /// the caller.
     pub fn connect<T>(
         self,
         wrapping: SecretWrapping,
@@ -171,7 +172,7 @@ impl NodeBuilder {
         let events = events::open(&self.env, self.rows.clone(), &self.webhooks)?;
         let replica = Arc::new(self.replica.with_events(events.clone()));
         let (network, attached) = attach(ReplicaService::new(replica.clone()));
-        // The greeting task must not keep the store open.
+        // The task that sends status messages must not keep the row store open.
         let rows = Arc::downgrade(&self.rows);
         let commits = move || rows.upgrade().map_or(0, |rows| rows.durable_so_far().0);
         let interval = Duration::from_millis(self.limits.greet_interval_ms);
@@ -191,13 +192,14 @@ impl NodeBuilder {
 }
 
 impl AssembledNode {
-    /// Sets the other nodes that are known, with or without a role. They receive greetings and layouts.
+    /// Sets the other known nodes, with or without a role. They receive status messages and layouts.
     pub fn meet(&self, nodes: &[(NodeId, PeerId)]) {
         self.standing.meet(nodes.iter().map(|(_, key)| *key));
-        self.coordinator.meet(nodes.iter().copied());
+        self.coordinator.set_known_nodes(nodes.iter().copied());
     }
 
-    /// Confirms the date, as the operator of a single node does. Returns whether there was anything to confirm and record.
+    /// Confirms the date, as the operator of a single node does. Returns whether there was anything to confirm and
+    /// record.
     pub async fn confirm_date(&self) -> bool {
         self.coordinator.replica.confirm_date().await.unwrap_or(false)
     }
@@ -214,7 +216,7 @@ impl AssembledNode {
         let event_peers = Arc::new(EventPeers::new(&self.coordinator));
         let progress = Arc::new(WebhookProgress::new(coordinator()));
         let sender = events::Sender::new(self.events.clone(), self.region.clone(), event_peers, progress);
-        let movers = Movers::new(coordinator(), Arc::new(store()));
+        let movers = Migrator::new(coordinator(), Arc::new(store()));
         let repairer = Repairer::new(coordinator(), &movers);
         vec![
             worker("standing", standing),

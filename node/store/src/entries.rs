@@ -1,6 +1,7 @@
-//! Texts that the cluster keeps under a kind and a name: what is no bucket and no access key.
+//! Entries: opaque values in the system partition, addressed by a kind and a name. They hold cluster-wide state other
+//! than buckets and access keys.
 //!
-//! A kind has few entries, up to some hundreds: they are listed whole.
+//! Each kind is expected to have at most a few hundred entries, because listings are not paginated.
 
 use trellis_cluster::{Coordinator, SINCE_ENTRIES, Swapped, Target};
 use trellis_s3api::error::StoreError;
@@ -11,16 +12,16 @@ use crate::buckets::control::read_control;
 use crate::common::support::{CoordinatorExt, require_format, system_table};
 use crate::write_failed;
 
-/// An entry as it was read.
+/// An entry, as read from a quorum.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Stored {
-    /// What it says.
+pub struct StoredEntry {
+    /// The content of the entry.
     pub text: Blob,
-    /// What wrote it, to change it only if it is still the same.
+    /// The operation that wrote the entry. A change can be made conditional on it.
     pub made_by: OpId,
 }
 
-/// All entries of a kind, by their names.
+/// All entries of a kind, ordered by name.
 pub(crate) async fn list(coordinator: &Coordinator, kind: &str) -> Result<Vec<(String, Blob)>, StoreError> {
     let prefix = Address::entries(kind);
     let named = |(key, row): (RowKey, Row)| {
@@ -35,11 +36,11 @@ pub(crate) async fn list(coordinator: &Coordinator, kind: &str) -> Result<Vec<(S
         .collect())
 }
 
-/// The entry, if there is one of this name.
-pub(crate) async fn get(coordinator: &Coordinator, kind: &str, name: &str) -> Result<Option<Stored>, StoreError> {
+/// Reads an entry; `None` if it does not exist.
+pub(crate) async fn get(coordinator: &Coordinator, kind: &str, name: &str) -> Result<Option<StoredEntry>, StoreError> {
     let found = read_control(coordinator, Address::entry(kind, name), Fetch::Head).await?;
     let stored = found.accepted.and_then(|accepted| match accepted.content {
-        Content::Value(Row::Entry(Entry { text })) => Some(Stored {
+        Content::Value(Row::Entry(Entry { text })) => Some(StoredEntry {
             text,
             made_by: accepted.op,
         }),
@@ -48,8 +49,10 @@ pub(crate) async fn get(coordinator: &Coordinator, kind: &str, name: &str) -> Re
     Ok(stored)
 }
 
-/// Writes the entry, or removes it where there is no text; only if it is still what `before` was read, or if there is none.
-/// Says whether it was so. Waits for no older nodes: while there are some it is refused.
+/// Writes the entry, or removes it if `text` is `None`, on the condition that the operation `before` last wrote it. If
+/// `before` is `None`, the entry must not exist.
+///
+/// Returns whether the condition held. Fails without waiting while any node is too old to read entries.
 pub(crate) async fn change(
     coordinator: &Coordinator,
     kind: &str,

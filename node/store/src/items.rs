@@ -13,7 +13,7 @@ use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
-use trellis_s3api::settings::quota::Held;
+use trellis_s3api::settings::quota::Usage;
 use trellis_s3api::store::items::{
     Item, ItemKey, ItemStore, ItemWrite, KeyRange, PartitionCounts, PolledItem, RangeChanges, RangePage,
 };
@@ -23,8 +23,8 @@ use trellis_spec::causal::{
 use trellis_spec::row::{Blob, RowKey};
 
 use crate::buckets::Buckets;
-use crate::buckets::gate::BehindGate;
-use crate::buckets::quota::{Admitted, Quotas};
+use crate::buckets::gate::BucketStatus;
+use crate::buckets::quota::{QuotaPermit, Quotas};
 use crate::common::ids::bucket_id;
 use crate::{ClusterStore, read_failed, write_failed};
 
@@ -44,7 +44,7 @@ pub(crate) struct Items {
 }
 
 /// Space within a quota, and the lock of a bucket that is nearly full.
-type Reservation<'a> = (Admitted, Option<MutexGuard<'a, ()>>);
+type Reservation<'a> = (QuotaPermit, Option<MutexGuard<'a, ()>>);
 
 /// An [`ItemWrite`] that has been validated.
 struct Write {
@@ -87,8 +87,8 @@ impl Items {
             match client.write(&write.key, value.clone()).await {
                 Ok(()) => return Ok(()),
                 Err(ItemError::Cluster(ClusterError::Gated)) => {
-                    if let BehindGate::Gone = Box::pin(self.buckets.look_behind_gate(bucket)).await? {
-                        return Err(self.buckets.kept_out(bucket).await);
+                    if let BucketStatus::Deleted = Box::pin(self.buckets.resolve_closed_gate(bucket)).await? {
+                        return Err(self.buckets.closed_gate_error(bucket).await);
                     }
                 }
                 Err(ItemError::Cluster(error)) => return Err(write_failed(error)),
@@ -104,27 +104,29 @@ impl Items {
         let lengths = writes
             .iter()
             .filter_map(|write| Some(write.bytes.as_ref()?.len() as u64));
-        let most = Held {
+        let upper_bound = Usage {
             objects: lengths.clone().count() as u64,
             bytes: lengths.sum(),
         };
-        if most.objects == 0 {
-            return Ok((Admitted::default(), None));
+        if upper_bound.objects == 0 {
+            return Ok((QuotaPermit::default(), None));
         }
-        match self.quotas.admit_items(bucket, most).await {
+        match self.quotas.admit_items(bucket, upper_bound).await {
             Err(StoreError::QuotaExceeded(_)) => {}
             admitted => return Ok((admitted?, None)),
         }
-        // The batch fits only if it replaces values. Such batches take turns, or several could count on the same values.
-        let turn = self.nearly_full[usize::from(bucket.id.0[0]) % NEARLY_FULL_LOCKS]
+        // The batch fits only if it replaces values. Such batches are serialised, or several could be credited for the
+        // same values.
+        let guard = self.nearly_full[usize::from(bucket.id.0[0]) % NEARLY_FULL_LOCKS]
             .lock()
             .await;
-        let growth = self.growth(bucket, writes, most.bytes).await?;
-        Ok((self.quotas.admit_items(bucket, growth).await?, Some(turn)))
+        let growth = self.growth(bucket, writes, upper_bound.bytes).await?;
+        Ok((self.quotas.admit_items(bucket, growth).await?, Some(guard)))
     }
 
-    /// How much inserts of this total length add to the bucket's usage. Deletes are not credited, because they could fail.
-    async fn growth(&self, bucket: &BucketInfo, writes: &[Write], bytes: u64) -> Result<Held, StoreError> {
+    /// How much inserts of this total length add to the bucket's usage. Deletes are not credited, because they could
+    /// fail.
+    async fn growth(&self, bucket: &BucketInfo, writes: &[Write], bytes: u64) -> Result<Usage, StoreError> {
         let mut replaced: BTreeMap<&RowKey, BTreeSet<&Dot>> = BTreeMap::new();
         for write in writes.iter().filter(|write| write.bytes.is_some()) {
             replaced.entry(&write.key).or_default().extend(write.token.dots());
@@ -150,7 +152,7 @@ impl Items {
             .buffer_unordered(CONCURRENT_WRITES)
             .try_collect::<Vec<(u64, u64)>>();
         let effects = self.checked(bucket, client, effects.await).await?;
-        Ok(Held {
+        Ok(Usage {
             objects: effects.iter().map(|(new_items, _)| new_items).sum(),
             bytes: bytes.saturating_sub(effects.iter().map(|(_, freed)| freed).sum()),
         })
@@ -251,7 +253,7 @@ impl Items {
         ItemClient::new(&self.coordinator)
     }
 
-    /// Converts the result of a read, which counts only if the bucket has not been deleted.
+    /// Converts the result of a read, which is valid only if the bucket has not been deleted.
     async fn checked<T>(
         &self,
         bucket: &BucketInfo,
@@ -266,7 +268,7 @@ impl Items {
 
     async fn explain(&self, bucket: &BucketInfo, error: ItemError) -> StoreError {
         match error {
-            ItemError::Cluster(ClusterError::Gated) => self.buckets.kept_out(bucket).await,
+            ItemError::Cluster(ClusterError::Gated) => self.buckets.closed_gate_error(bucket).await,
             ItemError::Cluster(error) => {
                 (self.buckets.require_item_support(bucket).await.err()).unwrap_or(read_failed(error))
             }

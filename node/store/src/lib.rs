@@ -1,7 +1,7 @@
-//! The object store on top of the cluster: what `trellis-s3api` asks for, in terms of rows and blocks.
+//! The object store on top of the cluster: implements the traits of `trellis-s3api` with rows and blocks.
 //!
-//! A small object travels inside its row: one round trip in all. A larger one is cut into blocks, each stored with its
-//! reference on a majority, and then the row that names them is written.
+//! A small object is stored inline in its row, in one round trip. A larger one is split into blocks, and its row is
+//! written only after a majority has stored each block with its reference. Writing the row is the commit point.
 //!
 //! [`ClusterStore`] only composes these components, each of which depends only on those listed before it:
 //!
@@ -50,7 +50,7 @@ pub mod versions;
 use std::sync::{Arc, Mutex};
 
 use trellis_cluster::events::Queue;
-use trellis_cluster::{ClusterError, Coordinator, Gatekeeper, Turns};
+use trellis_cluster::{ClusterError, Coordinator, Gatekeeper, KeyLocks};
 use trellis_env::Boxed;
 use trellis_s3api::encryption::EtagKey;
 use trellis_s3api::error::StoreError;
@@ -62,11 +62,11 @@ use buckets::Buckets;
 use buckets::quota::Quotas;
 use commit::Committer;
 use common::credentials::CredentialCache;
-use encryption::secrets::EncryptionKeys;
+use encryption::keyring::EncryptionKeys;
 use events::Notifier;
 use items::Items;
 use keys::AccessKeys;
-use lifecycle::{LifecycleWork, LifecycleWorker};
+use lifecycle::{LifecycleCounters, LifecycleWorker};
 use object::Objects;
 use object::envelope::Envelopes;
 use recovery::Reconciler;
@@ -76,13 +76,13 @@ use uploads::idle::UploadExpiry;
 use versions::Versions;
 
 pub use buckets::exposure::PublicObjects;
-pub use buckets::rights::{RightChange, RightsError};
+pub use buckets::permissions::{RightChange, RightsError};
+pub use encryption::keyring::{SecretError, SecretSummary};
 pub use encryption::secret_evidence::SecretEvidence;
-pub use encryption::secrets::{SecretError, SecretSummary};
-pub use entries::Stored;
+pub use entries::StoredEntry;
 pub use events::webhooks::WebhookProgress;
 pub use keys::Provenance;
-pub use keys::{Imported, KeyError, KeyRights, KeySummary, NewKey, SecretWrapping};
+pub use keys::{ImportOutcome, KeyError, KeyRights, KeySummary, NewKey, SecretWrapping};
 pub use object::OpenObject;
 pub use restore::{RestoreExpiry, RestoreFailure, RestoreGroup, RestorePage, RestoreRequest, RestoreTotals};
 pub use shards::ShardError;
@@ -148,7 +148,7 @@ impl ClusterStore {
         });
         let objects = Arc::new(Objects {
             versions,
-            annotation_turns: Turns::new(),
+            annotation_locks: KeyLocks::new(),
             coordinator: coordinator.clone(),
             buckets: buckets.clone(),
             encryption_keys: encryption_keys.clone(),
@@ -218,7 +218,7 @@ impl ClusterStore {
     }
 
     /// The counters of the lifecycle worker.
-    pub fn lifecycle_work(&self) -> &LifecycleWork {
+    pub fn lifecycle_work(&self) -> &LifecycleCounters {
         &self.lifecycle.work
     }
 
@@ -227,7 +227,8 @@ impl ClusterStore {
         self.sharding.run()
     }
 
-    /// Reconciles the buckets after each forced layout until the node stops. Without it, such a layout pauses deletion forever.
+    /// Reconciles the buckets after each forced layout until the node stops. Without it, such a layout pauses deletion
+    /// forever.
     pub fn reconcile_buckets(self) -> impl Future<Output = ()> {
         Arc::new(Reconciler::new(self.coordinator, self.buckets)).run()
     }
@@ -260,7 +261,8 @@ impl Gatekeeper for ClusterStore {
 }
 
 impl ClusterStore {
-    /// Replaces a report of a full disk with the real cause, if this node's row store rejects writes for another reason.
+    /// Replaces a report of a full disk with the real cause, if this node's row store rejects writes for another
+    /// reason.
     fn explain<T>(&self, written: Result<T, StoreError>) -> Result<T, StoreError> {
         if matches!(written, Err(StoreError::StorageFull))
             && let Some(cause) = self.coordinator.replica.rows_fault()
@@ -271,7 +273,7 @@ impl ClusterStore {
     }
 }
 
-/// What a failed read of rows is to a client.
+/// Converts a failed read of rows into the error for the client.
 fn read_failed(error: ClusterError) -> StoreError {
     match error {
         ClusterError::Unreached | ClusterError::Unknown => {
@@ -283,7 +285,7 @@ fn read_failed(error: ClusterError) -> StoreError {
     }
 }
 
-/// What a failed unconditional write is to a client.
+/// Converts a failed unconditional write into the error for the client.
 fn write_failed(error: ClusterError) -> StoreError {
     match error {
         ClusterError::Unknown => StoreError::OutcomeUnknown,

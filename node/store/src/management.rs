@@ -1,4 +1,5 @@
-//! The operations of [`ClusterStore`] that S3 does not have. Each returns the future of the component that implements it.
+//! The operations of [`ClusterStore`] that S3 does not have. Each returns the future of the component that implements
+//! it.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -22,8 +23,8 @@ use crate::common::ids::bucket_id;
 use crate::common::support::require_reconciled;
 use crate::versions::convert::stored_id;
 use crate::{
-    BucketMove, ClusterStore, Imported, KeyError, KeyRights, KeySummary, NewKey, Provenance, PublicObjects,
-    RightChange, RightsError, SecretError, SecretSummary, ShardError, ShardReport, Stored, entries,
+    BucketMove, ClusterStore, ImportOutcome, KeyError, KeyRights, KeySummary, NewKey, Provenance, PublicObjects,
+    RightChange, RightsError, SecretError, SecretSummary, ShardError, ShardReport, StoredEntry, entries,
 };
 
 /// Buckets.
@@ -38,7 +39,7 @@ impl ClusterStore {
         self.buckets.buckets_of(caller).await
     }
 
-    /// Lists the wanted buckets with their settings, ordered by name.
+    /// Lists the buckets that match `wanted` with their settings, ordered by name.
     pub fn buckets_with_settings(
         &self,
         wanted: impl Fn(&BucketInfo) -> bool,
@@ -181,8 +182,8 @@ impl ClusterStore {
         Ok(())
     }
 
-    /// Starts to move the keys from `at` to the end of their shard into a new shard. Without a key, the largest shard is split in
-    /// the middle. Returns the map with the new move, which continues in the background.
+    /// Starts to move the keys from `at` to the end of their shard into a new shard. Without a key, the largest shard
+    /// is split in the middle. Returns the map with the new move, which continues in the background.
     pub async fn split_shard(&self, bucket: &BucketInfo, at: Option<&ObjectKey>) -> Result<ShardMap, ShardError> {
         self.sharding.split(bucket, at.cloned()).await
     }
@@ -236,7 +237,7 @@ impl ClusterStore {
     }
 
     /// Creates an access key with the given ID and secret, unless a key with that ID exists or was deleted.
-    pub fn import_key(&self, name: &str, new: &NewKey) -> impl Future<Output = Result<Imported, KeyError>> {
+    pub fn import_key(&self, name: &str, new: &NewKey) -> impl Future<Output = Result<ImportOutcome, KeyError>> {
         self.access_keys.import_key(name, new)
     }
 
@@ -277,7 +278,7 @@ impl ClusterStore {
 
     /// Replaces the secret of an access key. Of several concurrent rotations, one succeeds.
     pub fn renew_key(&self, id: &str) -> impl Future<Output = Result<(KeySummary, Secret), KeyError>> {
-        self.access_keys.renew_key(id)
+        self.access_keys.rotate_key(id)
     }
 
     /// Sets whether an access key may create buckets.
@@ -286,22 +287,22 @@ impl ClusterStore {
         id: &str,
         creates_buckets: bool,
     ) -> impl Future<Output = Result<KeySummary, KeyError>> {
-        self.access_keys.let_create_buckets(id, creates_buckets)
+        self.access_keys.set_creates_buckets(id, creates_buckets)
     }
 
     /// Sets whether an access key is an operator key.
-    pub fn let_operate(&self, id: &str, operates: bool) -> impl Future<Output = Result<KeySummary, KeyError>> {
-        self.access_keys.let_operate(id, operates)
+    pub fn let_operate(&self, id: &str, is_operator: bool) -> impl Future<Output = Result<KeySummary, KeyError>> {
+        self.access_keys.set_operator(id, is_operator)
     }
 
     /// Sets an access key to expire after `after_s` seconds, or never.
     pub fn end_key(&self, id: &str, after_s: Option<u64>) -> impl Future<Output = Result<KeySummary, KeyError>> {
-        self.access_keys.end_key(id, after_s)
+        self.access_keys.set_expiry(id, after_s)
     }
 
     /// Sets the rate limit of an access key, which applies to each node.
     pub fn limit_key(&self, id: &str, rate: Rate) -> impl Future<Output = Result<KeySummary, KeyError>> {
-        self.access_keys.limit_key(id, rate)
+        self.access_keys.set_rate_limit(id, rate)
     }
 
     /// Makes an access key independent of its parent, and moves its name to the global namespace.
@@ -346,12 +347,13 @@ impl ClusterStore {
     }
 
     /// Reads an entry from a quorum.
-    pub fn entry(&self, kind: &str, name: &str) -> impl Future<Output = Result<Option<Stored>, StoreError>> {
+    pub fn entry(&self, kind: &str, name: &str) -> impl Future<Output = Result<Option<StoredEntry>, StoreError>> {
         entries::get(&self.coordinator, kind, name)
     }
 
-    /// Writes an entry, or deletes it if `text` is `None`. Returns `false` and changes nothing unless the entry is still the one
-    /// that the operation `before` wrote, or is absent if `before` is `None`. Fails while any node is too old to read entries.
+    /// Writes an entry, or deletes it if `text` is `None`. Returns `false` and changes nothing unless the entry is
+    /// still the one that the operation `before` wrote, or is absent if `before` is `None`. Fails while any node is too
+    /// old to read entries.
     pub fn change_entry(
         &self,
         kind: &str,

@@ -7,15 +7,15 @@ use proptest::prelude::{Strategy, any};
 use serde::de::DeserializeOwned;
 use trellis_env::choices::Choices;
 
-/// Enough for the largest records.
+/// The maximum number of input bytes, which is enough for the largest records.
 const CHOICES_MAX: usize = 2_000;
 
-/// Any value of a type that says what it is made of.
+/// A strategy for any type that [`Choices::any`] can generate.
 pub fn any_value<T: DeserializeOwned + Debug>() -> impl Strategy<Value = T> {
-    made(|choices| choices.any())
+    from_choices(|choices| choices.any())
 }
 
-/// What is put together by hand.
-pub fn made<T: Debug>(make: impl Fn(&mut Choices) -> T) -> impl Strategy<Value = T> {
+/// A strategy for values that `make` builds from generated parts.
+pub fn from_choices<T: Debug>(make: impl Fn(&mut Choices) -> T) -> impl Strategy<Value = T> {
     vectors(any::<u8>(), 0..CHOICES_MAX).prop_map(move |choices| make(&mut Choices::of(choices)))
 }

@@ -1,4 +1,4 @@
-//! The admin API over HTTP: who may ask for what, and the commands that are about it.
+//! The admin API over HTTP: authentication, permissions, and the related commands.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -10,10 +10,10 @@ use ring::{digest, hmac};
 use serde_json::{Value, json};
 
 use super::generated::Servers;
-use super::support::{Running, fails, free_ports, get, json as said, ok, text};
+use super::support::{Running, fails, free_ports, get, json as run_json, ok, text};
 
-/// Asks with a token; returns the status and the answer.
-fn ask(console: &str, token: &str, method: &str, path: &str, body: &Value) -> (u16, Value) {
+/// Sends a request with a bearer token, and returns the status and the response body.
+fn send(console: &str, token: &str, method: &str, path: &str, body: &Value) -> (u16, Value) {
     let text = if body.is_null() {
         String::new()
     } else {
@@ -29,36 +29,36 @@ fn exchange(console: &str, authorization: &str, method: &str, path: &str, body: 
          Connection: close\r\n\r\n{body}",
         body.len()
     );
-    let (mut stream, mut answer) = (TcpStream::connect(address).unwrap(), String::new());
+    let (mut stream, mut response) = (TcpStream::connect(address).unwrap(), String::new());
     stream.write_all(request.as_bytes()).unwrap();
-    stream.read_to_string(&mut answer).unwrap();
-    let status = answer.split(' ').nth(1).unwrap().parse().unwrap();
-    let (_, body) = answer.split_once("\r\n\r\n").unwrap();
+    stream.read_to_string(&mut response).unwrap();
+    let status = response.split(' ').nth(1).unwrap().parse().unwrap();
+    let (_, body) = response.split_once("\r\n\r\n").unwrap();
     (status, serde_json::from_str(body).unwrap())
 }
 
 #[test]
-fn a_token_opens_what_its_scope_covers() {
+fn token_grants_access_only_within_its_scope() {
     let home = tempfile::tempdir().unwrap();
     let data = text(home.path());
     let mut running = Running::dev(home.path(), &[]);
-    let status = said(&["status", "--json", "--data", data]);
+    let status = run_json(&["status", "--json", "--data", data]);
     let console = status["console"].as_str().unwrap();
     assert_eq!(get(console, "/").unwrap().0, 302);
     assert_eq!(get(console, "/console/").unwrap().0, 200);
     assert_eq!(get(console, "/v1/status").unwrap().0, 401);
     assert_eq!(get(console, "/s3/photos/cat.jpg").unwrap().0, 404);
 
-    let make = |scope: &str| {
-        let made = said(&[
+    let create_token = |scope: &str| {
+        let created = run_json(&[
             "token", "create", scope, "--scope", scope, "--days", "1", "--json", "--data", data,
         ]);
-        made["token"].as_str().unwrap().to_owned()
+        created["token"].as_str().unwrap().to_owned()
     };
-    let [read, buckets, all] = ["read", "buckets", "all"].map(make);
-    let refused = fails(1, &["token", "create", "all", "--scope", "all", "--data", data]);
-    assert!(refused.contains("the token all already exists"), "{refused}");
-    let status_of = |token: &str, method: &str, path: &str, body: Value| ask(console, token, method, path, &body).0;
+    let [read, buckets, all] = ["read", "buckets", "all"].map(create_token);
+    let error = fails(1, &["token", "create", "all", "--scope", "all", "--data", data]);
+    assert!(error.contains("the token all already exists"), "{error}");
+    let status_of = |token: &str, method: &str, path: &str, body: Value| send(console, token, method, path, &body).0;
     let bucket = json!({ "name": "photos", "owner": "dev" });
     assert_eq!(status_of(&read, "GET", "/v1/status", Value::Null), 200);
     assert_eq!(status_of(&read, "POST", "/v1/buckets", bucket.clone()), 403);
@@ -67,12 +67,12 @@ fn a_token_opens_what_its_scope_covers() {
         status_of(&buckets, "POST", "/v1/keys", json!({ "name": "me", "operator": true })),
         403
     );
-    let me = ask(console, &all, "GET", "/v1/me", &Value::Null);
+    let me = send(console, &all, "GET", "/v1/me", &Value::Null);
     assert_eq!(
         (me.0, &me.1["operator"], &me.1["scope"]),
         (200, &json!(true), &json!("all"))
     );
-    let (status, key) = ask(
+    let (status, key) = send(
         console,
         &all,
         "POST",
@@ -80,7 +80,7 @@ fn a_token_opens_what_its_scope_covers() {
         &json!({ "name": "app" }),
     );
     assert_eq!((status, key["name"].as_str()), (200, Some("app")));
-    let listed = said(&["bucket", "list", "--json", "--data", data]);
+    let listed = run_json(&["bucket", "list", "--json", "--data", data]);
     assert_eq!(
         listed[0]["rights"],
         json!([{ "key": key["id"], "name": "app", "writes": false }])
@@ -91,21 +91,21 @@ fn a_token_opens_what_its_scope_covers() {
         assert_eq!(status_of(token, "GET", "/v1/status", Value::Null), 401, "{token}");
     }
     running.wait_until("the first key is an operator's", || {
-        let keys = said(&["key", "list", "--json", "--data", data]);
+        let keys = run_json(&["key", "list", "--json", "--data", data]);
         let mut keys = keys.as_array().unwrap().iter();
         keys.any(|key| key["name"] == "dev" && key["operator"] == true)
     });
 }
 
 #[test]
-fn a_file_makes_a_cluster_and_the_second_run_changes_nothing() {
+fn apply_configures_a_cluster_and_is_idempotent() {
     let home = tempfile::tempdir().unwrap();
     let (data, file) = (text(home.path()), home.path().join("cluster.toml"));
     let _running = Running::dev(home.path(), &["--admin", "off"]);
-    assert_eq!(said(&["status", "--json", "--data", data])["console"], Value::Null);
+    assert_eq!(run_json(&["status", "--json", "--data", data])["console"], Value::Null);
     let wanted = "[[key]]\nname = \"backups\"\n[[bucket]]\nname = \"photos\"\nowner = \"backups\"\nread = [\"dev\"]\n\
                   [[node]]\nname = \"HOST\"\ncapacity = \"2TB\"\ntags = [\"attic\"]\n";
-    let status = said(&["status", "--json", "--data", data]);
+    let status = run_json(&["status", "--json", "--data", data]);
     fs::write(
         &file,
         wanted.replace("HOST", status["nodes"][0]["host"].as_str().unwrap()),
@@ -114,7 +114,7 @@ fn a_file_makes_a_cluster_and_the_second_run_changes_nothing() {
 
     let differs = fails(2, &["apply", text(&file), "--diff", "--data", data]);
     assert_eq!(differs, "");
-    let applied = said(&["apply", text(&file), "--json", "--data", data]);
+    let applied = run_json(&["apply", text(&file), "--json", "--data", data]);
     assert_eq!(applied["changes"].as_array().unwrap().len(), 4, "{applied}");
     assert_eq!(applied["layout"], 2);
     let secrets = home.path().join("cluster.credentials");
@@ -123,14 +123,14 @@ fn a_file_makes_a_cluster_and_the_second_run_changes_nothing() {
     let profile = fs::read_to_string(&secrets).unwrap();
     assert!(profile.starts_with("[backups]\naws_access_key_id = TK"), "{profile}");
     ok(&["apply", text(&file), "--diff", "--data", data]);
-    let layout = said(&["layout", "show", "--json", "--data", data]);
+    let layout = run_json(&["layout", "show", "--json", "--data", data]);
     assert_eq!(layout["roles"][0]["tags"], json!(["attic"]));
-    // Its tag names it from now on.
+    // The node can now be addressed by its tag.
     ok(&["layout", "assign", "attic", "--zone", "cellar", "--data", data]);
 }
 
-/// Asks with an access key, signed as curl and the SDKs for other services than S3 sign.
-fn signed(console: &str, key: &Value, method: &str, path: &str, body: &Value) -> (u16, Value) {
+/// Sends a request with an access key, signed as curl and the SDKs sign for services other than S3.
+fn send_signed(console: &str, key: &Value, method: &str, path: &str, body: &Value) -> (u16, Value) {
     let mac = |key: &[u8], text: &str| hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), text.as_bytes());
     let hash = |text: &str| hex(digest::digest(&digest::SHA256, text.as_bytes()).as_ref());
     let date = Command::new("date").args(["-u", "+%Y%m%dT%H%M%SZ"]).output().unwrap();
@@ -171,12 +171,12 @@ fn without_a_quorum_operators_can_read_the_status_and_nothing_else() {
     fs::write(servers.config(1), config).unwrap();
     let [mut one, two] = [1, 2].map(|number| servers.start(number));
     one.wait_until_healthy(&format!("http://127.0.0.1:{}", servers.ports));
-    let create = |name: &str| said(&["key", "create", name, "--json", "--config", &servers.config(1)]);
+    let create = |name: &str| run_json(&["key", "create", name, "--json", "--config", &servers.config(1)]);
     let [operator, revoked, user] = ["operator", "revoked", "user"].map(create);
     for name in ["operator", "revoked"] {
-        servers.says(1, &["key", "allow", name, "--operator"]);
+        servers.run_on(1, &["key", "allow", name, "--operator"]);
     }
-    servers.says(1, &["key", "delete", "revoked"]);
+    servers.run_on(1, &["key", "delete", "revoked"]);
 
     // After a restart the node has only its own replica, and no cached key.
     one.kill();
@@ -184,7 +184,7 @@ fn without_a_quorum_operators_can_read_the_status_and_nothing_else() {
     let console = format!("http://127.0.0.1:{port}");
     let mut one = servers.spawn(1);
     one.wait_until("it listens", || get(&console, "/console/").is_some());
-    let get = |key: &Value, path: &str| signed(&console, key, "GET", path, &Value::Null);
+    let get = |key: &Value, path: &str| send_signed(&console, key, "GET", path, &Value::Null);
     let (code, status) = get(&operator, "/v1/status");
     assert_eq!(
         (code, &status["overall"]["state"]),
@@ -210,22 +210,22 @@ fn owners_share_their_buckets_without_an_operator() {
     let home = tempfile::tempdir().unwrap();
     let data = text(home.path());
     let _running = Running::dev(home.path(), &[]);
-    let status = said(&["status", "--json", "--data", data]);
+    let status = run_json(&["status", "--json", "--data", data]);
     let console = status["console"].as_str().unwrap();
-    let create = |name: &str| said(&["key", "create", name, "--json", "--data", data]);
+    let create = |name: &str| run_json(&["key", "create", name, "--json", "--data", data]);
     let [anna, other] = ["anna", "other"].map(create);
     for (bucket, owner) in [("photos", "anna"), ("secrets", "other")] {
         ok(&["bucket", "create", bucket, "--owner", owner, "--data", data]);
     }
-    let ask = |key: &Value, method: &str, path: &str, body: Value| signed(console, key, method, path, &body);
+    let send = |key: &Value, method: &str, path: &str, body: Value| send_signed(console, key, method, path, &body);
 
-    let (status, me) = ask(&anna, "GET", "/v1/me", Value::Null);
+    let (status, me) = send(&anna, "GET", "/v1/me", Value::Null);
     assert_eq!(
         (status, &me["name"], &me["operator"]),
         (200, &json!("anna"), &json!(false))
     );
     assert_eq!(me["buckets"][0]["owns"], true);
-    let (status, gallery) = ask(
+    let (status, gallery) = send(
         &anna,
         "POST",
         "/v1/buckets/photos/keys",
@@ -233,33 +233,36 @@ fn owners_share_their_buckets_without_an_operator() {
     );
     assert_eq!(status, 200, "{gallery}");
     let change = |change: &str| json!({ "key": "gallery", "change": change });
-    let (_, photos) = ask(&anna, "POST", "/v1/buckets/photos/rights", change("deny-write"));
+    let (_, photos) = send(&anna, "POST", "/v1/buckets/photos/rights", change("deny-write"));
     assert_eq!(
         photos["rights"],
         json!([{ "key": gallery["id"], "name": "gallery", "writes": false }])
     );
-    let (_, buckets) = ask(&anna, "GET", "/v1/buckets", Value::Null);
+    let (_, buckets) = send(&anna, "GET", "/v1/buckets", Value::Null);
     assert_eq!(
         buckets.as_array().unwrap().len(),
         1,
-        "those of others are not to be seen"
+        "the buckets of other owners are hidden"
     );
-    assert_eq!(ask(&anna, "GET", "/v1/buckets/photos", Value::Null).1["name"], "photos");
-    let (_, me) = ask(&gallery, "GET", "/v1/me", Value::Null);
+    assert_eq!(
+        send(&anna, "GET", "/v1/buckets/photos", Value::Null).1["name"],
+        "photos"
+    );
+    let (_, me) = send(&gallery, "GET", "/v1/me", Value::Null);
     assert_eq!(
         (&me["buckets"][0]["reads"], &me["buckets"][0]["writes"]),
         (&json!(true), &json!(false))
     );
 
     assert_eq!(
-        ask(&anna, "DELETE", "/v1/buckets/photos/keys/gallery", Value::Null).0,
+        send(&anna, "DELETE", "/v1/buckets/photos/keys/gallery", Value::Null).0,
         200
     );
-    let status = ask(&gallery, "GET", "/v1/me", Value::Null).0;
+    let status = send(&gallery, "GET", "/v1/me", Value::Null).0;
     assert!([401, 403].contains(&status), "{status}");
     ok(&["bucket", "allow", "photos", "--key", "other", "--read", "--data", data]);
-    let (status, _) = ask(&anna, "DELETE", "/v1/buckets/photos/keys/other", Value::Null);
-    assert_eq!(status, 409, "it can do more than use this bucket");
+    let (status, _) = send(&anna, "DELETE", "/v1/buckets/photos/keys/other", Value::Null);
+    assert_eq!(status, 409, "the key has permissions beyond this bucket");
     ok(&["bucket", "deny", "photos", "--key", "other", "--data", data]);
 
     for (method, path, body) in [
@@ -279,18 +282,15 @@ fn owners_share_their_buckets_without_an_operator() {
         ("GET", "/v1/buckets/secrets", Value::Null),
         ("DELETE", "/v1/buckets/secrets", Value::Null),
     ] {
-        assert_eq!(ask(&anna, method, path, body).0, 403, "{method} {path}");
+        assert_eq!(send(&anna, method, path, body).0, 403, "{method} {path}");
     }
-    let (status, _) = ask(
+    let (status, _) = send(
         &anna,
         "POST",
         "/v1/buckets/photos/rights",
         json!({ "key": "other", "change": "allow-read" }),
     );
-    assert_eq!(
-        status, 404,
-        "names of keys that have no right there are not to be found out"
-    );
+    assert_eq!(status, 404, "an owner cannot discover the names of unrelated keys");
     let wrong = json!({ "id": anna["id"], "secret": "wrong" });
-    assert_eq!(ask(&wrong, "GET", "/v1/me", Value::Null).0, 403);
+    assert_eq!(send(&wrong, "GET", "/v1/me", Value::Null).0, 403);
 }

@@ -1,4 +1,4 @@
-//! What operators run into with configurations and folders before anything is stored, and when they come back to them.
+//! Mistakes in configuration files and directories, on the first start and on later ones.
 
 use std::fs;
 use std::net::TcpListener;
@@ -12,13 +12,13 @@ use serde_json::Value;
 use super::generated::Servers;
 use super::support::{Running, fails, free_ports, get, health, json, ok, text, trellis};
 
-/// Nobody.
-const STRANGER: u32 = 65_534;
-/// Says to a test that its process is the first of a machine of its own, as far as mounts and processes go.
-const MACHINE: &str = "TRELLIS_TEST_MACHINE";
+/// The user and group `nobody`.
+const NOBODY_ID: u32 = 65_534;
+/// This variable is set when a test has re-executed itself as the first process of new mount and PID namespaces.
+const IN_NAMESPACE_VARIABLE: &str = "TRELLIS_TEST_MACHINE";
 
 impl Servers {
-    /// A cluster without a first access key: nothing is stored in it yet.
+    /// Generates a cluster without a first access key, so that it stores no data.
     fn empty(nodes: u16) -> Self {
         let cluster = Servers::generate(nodes, 2 * nodes);
         for node in 1..=nodes {
@@ -43,7 +43,7 @@ impl Servers {
         running
     }
 
-    fn block_folder(&self) -> Value {
+    fn block_dir(&self) -> Value {
         json(&["status", "--json", "--config", &self.config(1)])["storage"]["block_folders"][0].take()
     }
 
@@ -57,7 +57,7 @@ fn stop(node: Running) {
 }
 
 #[test]
-fn a_first_layout_is_corrected_until_something_is_stored_and_then_changed_as_the_error_says() {
+fn initial_layout_can_be_edited_only_until_data_is_stored() {
     let cluster = Servers::empty(1);
     let config = cluster.config(1);
     cluster.edit(1, "capacity_bytes = 1_000_000_000_000", "capacity_bytes = 2");
@@ -96,12 +96,12 @@ fn a_first_layout_is_corrected_until_something_is_stored_and_then_changed_as_the
 
     cluster.edit(1, "\"home\"", "\"attic\"");
     let refused = fails(1, &["server", "--config", &config]);
-    for said in [
+    for expected in [
         "was \"home\", not \"attic\"",
         "first-layout.toml",
         "trellis layout assign",
     ] {
-        assert!(refused.contains(said), "no {said:?} in: {refused}");
+        assert!(refused.contains(expected), "no {expected:?} in: {refused}");
     }
     assert_eq!(fails(1, &["config", "check", &config]), refused);
     let kept = fs::read_to_string(cluster.path("node-1/first-layout.toml")).unwrap();
@@ -130,7 +130,7 @@ fn a_first_layout_is_corrected_until_something_is_stored_and_then_changed_as_the
 }
 
 #[test]
-fn a_new_node_takes_the_first_layout_of_an_older_cluster_as_it_is() {
+fn new_node_accepts_the_initial_layout_of_an_older_cluster() {
     let cluster = Servers::empty(1);
     let new = cluster.path("new");
     cluster.edit(1, "capacity_bytes = 1_000_000_000_000", "capacity_bytes = 2000");
@@ -142,7 +142,7 @@ fn a_new_node_takes_the_first_layout_of_an_older_cluster_as_it_is() {
 }
 
 #[test]
-fn a_configuration_is_the_same_however_an_editor_saves_it() {
+fn configuration_accepts_crlf_byte_order_marks_and_utf16() {
     let cluster = Servers::empty(1);
     let config = cluster.config(1);
     let (check, plain) = (["config", "check", &config], fs::read_to_string(&config).unwrap());
@@ -169,7 +169,7 @@ fn a_configuration_is_the_same_however_an_editor_saves_it() {
 }
 
 #[test]
-fn variables_name_the_node_unless_an_option_does() {
+fn options_take_precedence_over_variables_that_select_the_node() {
     let cluster = Servers::empty(1);
     let (config, data) = (cluster.config(1), cluster.path("node-1"));
     let run = |arguments: &[&str], set: &[(&str, &str)]| {
@@ -202,14 +202,14 @@ fn variables_name_the_node_unless_an_option_does() {
 }
 
 #[test]
-fn what_root_makes_in_a_folder_belongs_to_its_owner() {
+fn files_created_by_root_belong_to_the_directory_owner() {
     if !rustix::process::getuid().is_root() {
-        eprintln!("SKIPPED: only root makes files for others");
+        eprintln!("SKIPPED: only root can create files for other users");
         return;
     }
     let home = tempfile::tempdir().unwrap();
     let path = |name: &str| text(&home.path().join(name)).to_owned();
-    chown(home.path(), Some(STRANGER), Some(STRANGER)).unwrap();
+    chown(home.path(), Some(NOBODY_ID), Some(NOBODY_ID)).unwrap();
     ok(&["node", "init", "--data", &path("above/node")]);
     ok(&["config", "secret", &path("cluster.secret")]);
     let s3 = format!("127.0.0.1:{}", free_ports(2));
@@ -226,24 +226,24 @@ fn what_root_makes_in_a_folder_belongs_to_its_owner() {
     let config = path("one/node-1.toml");
     let before = fs::read_to_string(&config).unwrap();
     fs::create_dir(home.path().join("disk")).unwrap();
-    chown(home.path().join("disk"), Some(STRANGER), Some(STRANGER)).unwrap();
-    let folder = |name: &str| format!("\n[[block_folder]]\npath = \"{}\"\ncapacity = \"1GB\"\n", path(name));
-    fs::write(&config, before.clone() + &folder("disk") + &folder("one/node-1/blocks")).unwrap();
-    chown(&config, Some(STRANGER), Some(STRANGER)).unwrap();
+    chown(home.path().join("disk"), Some(NOBODY_ID), Some(NOBODY_ID)).unwrap();
+    let dir = |name: &str| format!("\n[[block_folder]]\npath = \"{}\"\ncapacity = \"1GB\"\n", path(name));
+    fs::write(&config, before.clone() + &dir("disk") + &dir("one/node-1/blocks")).unwrap();
+    chown(&config, Some(NOBODY_ID), Some(NOBODY_ID)).unwrap();
     let mut node = Running::start(&["server", "--config", &config], &home.path().join("log"));
     node.wait_until_healthy(&format!("http://{s3}"));
     stop(node);
     ok(&["repair", "replace-folder", &path("disk"), "--config", &config]);
-    let strangers = owners(home.path());
-    let roots = strangers.iter().filter(|(_, owner)| *owner != STRANGER);
+    let files = owners(home.path());
+    let roots = files.iter().filter(|(_, owner)| *owner != NOBODY_ID);
     assert_eq!(roots.collect::<Vec<_>>(), [&(path("log"), 0)]);
-    assert!(strangers.len() > 20, "{strangers:?}");
+    assert!(files.len() > 20, "{files:?}");
 }
 
-/// Everything below a folder, and whose it is.
-fn owners(folder: &Path) -> Vec<(String, u32)> {
+/// All paths below a directory, with their owners.
+fn owners(dir: &Path) -> Vec<(String, u32)> {
     let mut found = Vec::new();
-    for entry in fs::read_dir(folder).unwrap().map(Result::unwrap) {
+    for entry in fs::read_dir(dir).unwrap().map(Result::unwrap) {
         found.push((text(&entry.path()).to_owned(), entry.metadata().unwrap().uid()));
         if entry.file_type().unwrap().is_dir() {
             found.extend(owners(&entry.path()));
@@ -253,12 +253,12 @@ fn owners(folder: &Path) -> Vec<(String, u32)> {
 }
 
 #[test]
-fn the_original_of_a_copied_folder_says_that_there_are_two() {
+fn node_reports_a_duplicate_that_runs_on_a_copy_of_its_directory() {
     let cluster = Servers::empty(2);
     let (mut first, mut original) = (cluster.spawn(1), cluster.spawn(2));
     first.wait_until_healthy(&cluster.endpoint(1));
     original.wait_until_healthy(&cluster.endpoint(2));
-    // Two replicas have to take a row, so the other one has welcomed this life of the original.
+    // A write needs both replicas, so its success proves that the peer has accepted this incarnation of the original.
     ok(&["key", "create", "kept", "--config", &cluster.config(2)]);
     // If the original reported another commit, the copy would be rejected as an older one instead.
     kill_process(original.id(), Signal::STOP).unwrap();
@@ -287,13 +287,13 @@ fn the_original_of_a_copied_folder_says_that_there_are_two() {
     kill_process(original.id(), Signal::CONT).unwrap();
     let status = || json(&["status", "--json", "--config", &cluster.config(2)]);
     let other = format!("127.0.0.1:{}", ports + 1);
-    original.wait_until("it knows of the other, and where that is", || {
+    original.wait_until("the duplicate and its address are reported", || {
         let warnings = status()["warnings"].to_string();
         warnings.contains("duplicate node") && warnings.contains(&other)
     });
     let refused =
         || health(&cluster.endpoint(2)).is_some_and(|(code, why)| code == 503 && why.contains("copy of its data"));
-    original.wait_until("it says so to those who ask whether it serves", refused);
+    original.wait_until("/health reports the duplicate", refused);
     assert!(
         original.log().contains("duplicate node: another process is running"),
         "{}",
@@ -304,11 +304,11 @@ fn the_original_of_a_copied_folder_says_that_there_are_two() {
     assert!(shown.contains("- duplicate node"), "{shown}");
     stop(original);
     let mut original = cluster.spawn(2);
-    original.wait_until("it still says so after a restart", refused);
+    original.wait_until("/health reports it after a restart", refused);
 }
 
 #[test]
-fn what_stands_in_the_way_of_a_start_is_said_in_a_sentence() {
+fn startup_errors_name_their_cause() {
     let home = tempfile::tempdir().unwrap();
     let path = |name: &str| text(&home.path().join(name)).to_owned();
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -337,8 +337,8 @@ fn what_stands_in_the_way_of_a_start_is_said_in_a_sentence() {
     );
 
     fs::write(home.path().join("file"), "").unwrap();
-    let no_folder = fails(1, &["dev", "--data", &path("file")]);
-    assert!(no_folder.contains(&path("file")), "{no_folder}");
+    let not_a_dir = fails(1, &["dev", "--data", &path("file")]);
+    assert!(not_a_dir.contains(&path("file")), "{not_a_dir}");
 
     let odd = fails(2, &["dev", "--data", &path("d"), "--s3", "localhost:3900"]);
     assert!(odd.contains("such as 127.0.0.1:3900"), "{odd}");
@@ -367,80 +367,82 @@ fn what_stands_in_the_way_of_a_start_is_said_in_a_sentence() {
     assert!(named.contains(&path("file")), "{named}");
 }
 
-/// As systemd gives a service its view of the file systems: it hears of what the machine mounts and unmounts, and what it may
-/// write to is mounted onto itself, unless it is a mount point already.
+/// Imitates the mount namespace of a systemd service. Mounts and unmounts propagate from the host, and each writable
+/// path is bind-mounted onto itself unless it is already a mount point.
 const SERVICE: &str = "mount --make-rslave / &&
     for path in $1; do mountpoint -q $path || mount --bind $path $path || exit; done && shift && exec \"$@\"";
 const DROP_IN: &str = include_str!("../../../deploy/trellis-disks.conf");
 
 #[test]
-fn a_node_notices_that_the_machine_has_unmounted_a_disk_that_it_still_sees() {
-    if std::env::var_os(MACHINE).is_some() {
-        return lose_sight_of_a_disk();
+fn node_detects_a_disk_that_was_unmounted_only_on_the_host() {
+    if std::env::var_os(IN_NAMESPACE_VARIABLE).is_some() {
+        return check_unmount_detection();
     }
     let own = ["--mount", "--propagation", "private", "--pid", "--fork", "--mount-proc"];
     let as_root = ["--user", "--map-root-user"];
-    let ways = [&own[..], &[&as_root[..], &own].concat()].map(<[_]>::to_vec);
-    let works = |way: &&Vec<&str>| {
+    let variants = [&own[..], &[&as_root[..], &own].concat()].map(<[_]>::to_vec);
+    let works = |variant: &&Vec<&str>| {
         let tried = Command::new("unshare")
-            .args(*way)
+            .args(*variant)
             .args(["mount", "-t", "tmpfs", "none", "/mnt"])
             .output();
         tried.is_ok_and(|tried| tried.status.success())
     };
-    let Some(way) = ways.iter().find(works) else {
+    let Some(variant) = variants.iter().find(works) else {
         eprintln!("SKIPPED: neither root nor a user namespace can mount anything here, so there is no disk to try");
         return;
     };
-    let name = "configuration::a_node_notices_that_the_machine_has_unmounted_a_disk_that_it_still_sees";
+    let name = "configuration::node_detects_a_disk_that_was_unmounted_only_on_the_host";
     let mut again = Command::new("unshare");
     again
-        .args(way)
+        .args(variant)
         .arg(std::env::current_exe().unwrap())
         .args(["--exact", name, "--nocapture"]);
-    assert!(again.env(MACHINE, "1").status().unwrap().success());
+    assert!(again.env(IN_NAMESPACE_VARIABLE, "1").status().unwrap().success());
 }
 
-fn must(command: &str, arguments: &[&str]) {
+fn run_checked(command: &str, arguments: &[&str]) {
     assert!(
         Command::new(command).args(arguments).status().unwrap().success(),
         "{command} {arguments:?}"
     );
 }
 
-fn lose_sight_of_a_disk() {
-    // As on a machine with systemd; this one began without any tie to the one that the test runs on.
-    must("mount", &["--make-rshared", "/"]);
+fn check_unmount_detection() {
+    // Mounts are shared on a host with systemd. This namespace started as private, so nothing propagates to the real
+    // host.
+    run_checked("mount", &["--make-rshared", "/"]);
     let named = DROP_IN.lines().find_map(|line| line.strip_prefix("ReadWritePaths=-"));
     let named = named.and_then(|paths| paths.split(' ').next()).unwrap();
-    let (cluster, mut node) = lose_a_disk(named, "node-1");
-    node.wait_until("it hears of it", || cluster.block_folder()["state"] == "away");
+    let (cluster, mut node) = start_and_unmount(named, "node-1");
+    node.wait_until("the unmount propagates", || cluster.block_dir()["state"] == "away");
     assert!(!node.log().contains("ReadWritePaths="), "{}", node.log());
 
-    let (cluster, mut node) = lose_a_disk("/mnt/a/blocks", "node-1");
-    node.wait_until("it notices", || cluster.block_folder()["state"] == "away");
-    let why = cluster.block_folder()["why"].take();
+    let (cluster, mut node) = start_and_unmount("/mnt/a/blocks", "node-1");
+    node.wait_until("it is detected", || cluster.block_dir()["state"] == "away");
+    let why = cluster.block_dir()["why"].take();
     assert!(why.as_str().unwrap().contains("ReadWritePaths="), "{why}");
     assert!(node.log().contains("its disk was unmounted or replaced on the host"));
 
-    // Nobody can ask it any more.
-    let (cluster, mut node) = lose_a_disk("/mnt/a/blocks /mnt/a/node", "disk/node");
+    // The admin socket is on the unmounted disk, so only the log is available.
+    let (cluster, mut node) = start_and_unmount("/mnt/a/blocks /mnt/a/node", "disk/node");
     let log = || fs::read_to_string(cluster.path("log")).unwrap();
-    node.wait_until("it notices that it is on that disk itself", || {
+    node.wait_until("the node detects the unmount of its data directory", || {
         log().contains("but this service still writes to it")
     });
 }
 
-/// A node with blocks on a disk at /mnt/a, as a service that may write to these paths; then the machine unmounts the disk.
-fn lose_a_disk(allowed: &str, data: &str) -> (Servers, Running) {
+/// Starts a node with its blocks on a separate disk, as a service that may write to the `allowed` paths, and then
+/// unmounts the disk on the host. `/mnt/a` in `allowed` stands for the disk's mount point.
+fn start_and_unmount(allowed: &str, data: &str) -> (Servers, Running) {
     let cluster = Servers::empty(1);
-    let (disk, folder) = (cluster.path("disk"), cluster.path("disk/blocks"));
+    let (disk, dir) = (cluster.path("disk"), cluster.path("disk/blocks"));
     fs::create_dir(&disk).unwrap();
-    must("mount", &["-t", "tmpfs", "none", text(&disk)]);
-    fs::create_dir(&folder).unwrap();
-    must("cp", &["-a", text(&cluster.path("node-1")), text(&disk.join("node"))]);
+    run_checked("mount", &["-t", "tmpfs", "none", text(&disk)]);
+    fs::create_dir(&dir).unwrap();
+    run_checked("cp", &["-a", text(&cluster.path("node-1")), text(&disk.join("node"))]);
     cluster.edit(1, "data_dir = \"node-1\"", &format!("data_dir = {data:?}"));
-    let more = format!("\n[[block_folder]]\npath = {folder:?}\ncapacity = \"20MB\"\n");
+    let more = format!("\n[[block_folder]]\npath = {dir:?}\ncapacity = \"20MB\"\n");
     let config = cluster.config(1);
     fs::write(&config, fs::read_to_string(&config).unwrap() + &more).unwrap();
     let mut service = Command::new("unshare");
@@ -451,13 +453,13 @@ fn lose_a_disk(allowed: &str, data: &str) -> (Servers, Running) {
         .args(["server", "--config", &config]);
     let mut node = Running::spawn(&mut service, &cluster.path("log"));
     node.wait_until_healthy(&cluster.endpoint(1));
-    // Without this, the machine would call a disk busy whose files the node holds open.
-    must("umount", &["--lazy", text(&disk)]);
+    // Without `--lazy`, the unmount would fail because the node has open files on the disk.
+    run_checked("umount", &["--lazy", text(&disk)]);
     (cluster, node)
 }
 
 #[test]
-fn prometheus_is_answered_where_the_configuration_says() {
+fn metrics_are_served_on_the_configured_port() {
     let (cluster, port) = (Servers::empty(1), free_ports(1));
     cluster.edit(1, "[s3]", &format!("[metrics]\nlisten = \"127.0.0.1:{port}\"\n\n[s3]"));
     let mut node = cluster.spawn(1);

@@ -10,7 +10,7 @@ fn first_content_addressed_bucket_waits_for_every_node() {
     let config = servers.config(1);
     let succeeds = |arguments: &[&str]| trellis(arguments).output().unwrap().status.success();
     let create = |name| vec!["bucket", "create", name, "--owner", "first", "--config", &config];
-    servers.says(1, &["wait", "--timeout", "60s"]);
+    servers.run_on(1, &["wait", "--timeout", "60s"]);
     first.wait_until("the first key can own a bucket", || succeeds(&create("photos")));
 
     third.kill();
@@ -20,7 +20,7 @@ fn first_content_addressed_bucket_waits_for_every_node() {
         error.contains("every node") && error.contains("does not respond"),
         "{error}"
     );
-    assert!(!servers.says(1, &["bucket", "list"]).contains("blobs"));
+    assert!(!servers.run_on(1, &["bucket", "list"]).contains("blobs"));
 
     let _third = servers.start(3);
     first.wait_until("the bucket is created", || succeeds(&addressed));

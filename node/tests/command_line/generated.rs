@@ -1,4 +1,4 @@
-//! Servers as `trellis config generate` writes them. Tests add what only they do with them.
+//! A fixture of servers from `trellis config generate`. Test modules add the methods that only they need.
 
 use std::path::PathBuf;
 
@@ -6,17 +6,17 @@ use super::support::{Running, free_ports, ok, text};
 
 pub(super) struct Servers {
     pub(super) home: tempfile::TempDir,
-    /// The first of their ports: for S3, then for links, of each.
+    /// The first reserved port. The S3 ports of all nodes come first, followed by their peer ports.
     pub(super) ports: u16,
 }
 
 impl Servers {
-    /// So many nodes, and so many ports that nobody else has.
+    /// Generates configurations for `nodes` nodes, and reserves `ports` consecutive ports.
     pub(super) fn generate(nodes: u16, ports: u16) -> Self {
         let (home, ports) = (tempfile::tempdir().unwrap(), free_ports(ports));
         let (s3, count) = (format!("127.0.0.1:{ports}"), nodes.to_string());
-        let folder = text(home.path());
-        ok(&["config", "generate", "--nodes", &count, "--folder", folder, "--s3", &s3]);
+        let dir = text(home.path());
+        ok(&["config", "generate", "--nodes", &count, "--folder", dir, "--s3", &s3]);
         Servers { home, ports }
     }
 
@@ -28,17 +28,17 @@ impl Servers {
         text(&self.path(&format!("node-{number}.toml"))).to_owned()
     }
 
-    /// Returns at once.
+    /// Starts a node without waiting for it.
     pub(super) fn spawn(&self, number: u16) -> Running {
         let log = self.path(&format!("node-{number}.log"));
         Running::start(&["server", "--config", &self.config(number)], &log)
     }
 
-    /// Returns when the node can be asked.
+    /// Starts a node and waits for its admin socket.
     pub(super) fn start(&self, number: u16) -> Running {
         let mut node = self.spawn(number);
         let socket = self.path(&format!("node-{number}/admin.sock"));
-        node.wait_until("it can be asked", || socket.exists());
+        node.wait_until("the admin socket exists", || socket.exists());
         node
     }
 
@@ -47,8 +47,8 @@ impl Servers {
         id.trim().to_owned()
     }
 
-    /// What a command says that the node `number` is asked.
-    pub(super) fn says(&self, number: u16, arguments: &[&str]) -> String {
+    /// Runs a command against node `number`. It must succeed, and its output is returned.
+    pub(super) fn run_on(&self, number: u16, arguments: &[&str]) -> String {
         ok(&[arguments, &["--config", &self.config(number)]].concat())
     }
 }

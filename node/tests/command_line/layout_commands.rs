@@ -1,4 +1,4 @@
-//! Clusters that grow, shrink and are kept otherwise, by the commands that people type.
+//! The `trellis layout` commands: adding and removing nodes, changing replication settings, and forcing a layout.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixListener;
@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::support::{Running, fails, json, ok, text, trellis};
 
-/// A development cluster, and what is said to its nodes.
+/// A development cluster, with helpers that run `trellis layout` against its nodes.
 struct Cluster {
     nodes: usize,
     home: tempfile::TempDir,
@@ -24,30 +24,30 @@ impl Cluster {
         Cluster { nodes, home, dev }
     }
 
-    fn folder(&self, node: usize) -> String {
+    fn dir(&self, node: usize) -> String {
         text(&self.home.path().join(format!("node-{node}"))).to_owned()
     }
 
     fn id(&self, node: usize) -> String {
-        ok(&["node", "id", "--data", &self.folder(node)])[..12].to_owned()
+        ok(&["node", "id", "--data", &self.dir(node)])[..12].to_owned()
     }
 
-    fn says(&self, node: usize, arguments: &[&str]) -> String {
-        ok(&[&["layout"], arguments, &["--data", &self.folder(node)]].concat())
+    fn run(&self, node: usize, arguments: &[&str]) -> String {
+        ok(&[&["layout"], arguments, &["--data", &self.dir(node)]].concat())
     }
 
     fn json(&self, node: usize, arguments: &[&str]) -> Value {
-        json(&[&["layout"], arguments, &["--json", "--data", &self.folder(node)]].concat())
+        json(&[&["layout"], arguments, &["--json", "--data", &self.dir(node)]].concat())
     }
 
-    /// The layouts that were, the newest first.
+    /// The layout history, newest first.
     fn versions(&self, node: usize) -> Value {
         self.json(node, &["history"])["versions"].take()
     }
 
-    /// What a command that waits says in the end, and meanwhile.
-    fn waits(&self, node: usize, arguments: &[&str]) -> (String, String) {
-        let output = trellis(&[&["layout"], arguments, &["--wait", "--data", &self.folder(node)]].concat()).output();
+    /// Runs a command with `--wait`, and returns its result and its progress output.
+    fn run_waiting(&self, node: usize, arguments: &[&str]) -> (String, String) {
+        let output = trellis(&[&["layout"], arguments, &["--wait", "--data", &self.dir(node)]].concat()).output();
         let output = output.unwrap();
         assert!(output.status.success(), "{output:?}");
         (
@@ -56,19 +56,19 @@ impl Cluster {
         )
     }
 
-    fn refuses(&self, node: usize, arguments: &[&str]) -> String {
-        fails(1, &[&["layout"], arguments, &["--data", &self.folder(node)]].concat())
+    fn run_failing(&self, node: usize, arguments: &[&str]) -> String {
+        fails(1, &[&["layout"], arguments, &["--data", &self.dir(node)]].concat())
     }
 
-    /// Waits until all nodes know that nothing moves any more, in this layout.
+    /// Waits until all nodes report that the migration to this layout is complete.
     fn wait_until_settled(&mut self, version: u64) {
-        let folders: Vec<String> = (1..=self.nodes).map(|node| self.folder(node)).collect();
-        let is_settled = |folder: &String| {
-            let layout = json(&["layout", "show", "--json", "--data", folder]);
+        let dirs: Vec<String> = (1..=self.nodes).map(|node| self.dir(node)).collect();
+        let is_settled = |dir: &String| {
+            let layout = json(&["layout", "show", "--json", "--data", dir]);
             layout["version"] == version && layout["state"] == "settled" && layout["shares_synced"] == layout["shares"]
         };
         self.dev
-            .wait_until("the layout is settled", || folders.iter().all(is_settled));
+            .wait_until("the layout is settled", || dirs.iter().all(is_settled));
     }
 }
 
@@ -85,10 +85,10 @@ fn contains_all(text: &str, words: &[&str]) {
 }
 
 #[test]
-fn a_node_leaves_and_comes_back_in_steps_that_tell_the_next_one() {
+fn node_is_removed_and_added_again_and_each_command_prints_the_next_step() {
     let mut cluster = Cluster::start(4);
     let (first, last) = (cluster.id(1), cluster.id(4));
-    let shown = cluster.says(1, &["show"]);
+    let shown = cluster.run(1, &["show"]);
     contains_all(
         &shown,
         &[
@@ -101,7 +101,7 @@ fn a_node_leaves_and_comes_back_in_steps_that_tell_the_next_one() {
         ],
     );
 
-    let staged = cluster.says(1, &["remove", &last]);
+    let staged = cluster.run(1, &["remove", &last]);
     contains_all(
         &staged,
         &[
@@ -110,9 +110,9 @@ fn a_node_leaves_and_comes_back_in_steps_that_tell_the_next_one() {
             "trellis layout preview --data",
         ],
     );
-    let elsewhere = cluster.refuses(2, &["preview"]);
+    let elsewhere = cluster.run_failing(2, &["preview"]);
     contains_all(&elsewhere, &["nothing is staged on this node"]);
-    let preview = cluster.says(1, &["preview"]);
+    let preview = cluster.run(1, &["preview"]);
     contains_all(
         &preview,
         &[
@@ -124,15 +124,15 @@ fn a_node_leaves_and_comes_back_in_steps_that_tell_the_next_one() {
         ],
     );
     contains_all(&preview, &["Next: trellis layout apply --version 2 --hash "]);
-    // What moves is counted when it is asked for.
-    let folder = cluster.folder(1);
-    cluster.dev.wait_until("all that moves is counted", || {
-        let preview = json(&["layout", "preview", "--json", "--data", &folder]);
+    // A preview triggers the count of the data to move.
+    let dir = cluster.dir(1);
+    cluster.dev.wait_until("the data to move is counted", || {
+        let preview = json(&["layout", "preview", "--json", "--data", &dir]);
         preview["copies"]["uncounted"] == 0 && preview["copies"]["counted"]["bytes"].is_u64()
     });
-    let stale = cluster.refuses(1, &["apply", "--version", "3"]);
+    let stale = cluster.run_failing(1, &["apply", "--version", "3"]);
     contains_all(&stale, &["would now be version 2", "Nothing was changed"]);
-    let applied = cluster.says(1, &["apply", "--version", "2"]);
+    let applied = cluster.run(1, &["apply", "--version", "2"]);
     contains_all(
         &applied,
         &[
@@ -148,10 +148,10 @@ fn a_node_leaves_and_comes_back_in_steps_that_tell_the_next_one() {
         (Some(256), None)
     );
     assert_eq!(cluster.json(1, &["show"])["staged"]["nodes"], Value::Array(Vec::new()));
-    let idle = cluster.says(2, &["show"]);
+    let idle = cluster.run(2, &["show"]);
     contains_all(&idle, &["Without a role:", &format!("trellis layout assign {last}")]);
 
-    cluster.says(
+    cluster.run(
         3,
         &[
             "assign",
@@ -167,10 +167,10 @@ fn a_node_leaves_and_comes_back_in_steps_that_tell_the_next_one() {
         ],
     );
     contains_all(
-        &cluster.says(3, &["show"]),
+        &cluster.run(3, &["show"]),
         &["in zone attic (old loud)", "Next: trellis layout preview"],
     );
-    let (waited, progress) = cluster.waits(3, &["apply"]);
+    let (waited, progress) = cluster.run_waiting(3, &["apply"]);
     contains_all(&waited, &["layout 3 was applied, and the migration has finished"]);
     assert!(!progress.contains('\r'), "no terminal: {progress:?}");
     let (layout, moved) = (cluster.json(3, &["show"]), cluster.versions(3));
@@ -182,7 +182,7 @@ fn a_node_leaves_and_comes_back_in_steps_that_tell_the_next_one() {
         (partitions(&layout, &last), &layout["placement"]),
         (Some(192), &"proven".into())
     );
-    let history = cluster.says(2, &["history"]);
+    let history = cluster.run(2, &["history"]);
     contains_all(&history, &["retired", "active", "100%", "No migration is in progress."]);
     contains_all(&history, &["APPLIED", "initial", "retired 20"]);
     let versions = cluster.versions(1);
@@ -195,7 +195,7 @@ fn a_node_leaves_and_comes_back_in_steps_that_tell_the_next_one() {
     assert_eq!(
         versions[0]["decided_ms"],
         cluster.versions(4)[0]["decided_ms"],
-        "who was told of the layout was told its date"
+        "the commit time spreads with the layout"
     );
     let versions: Vec<u64> = versions
         .as_array()
@@ -207,23 +207,23 @@ fn a_node_leaves_and_comes_back_in_steps_that_tell_the_next_one() {
 }
 
 #[test]
-fn zones_and_replicas_change_and_what_cannot_be_is_explained() {
+fn replication_settings_change_and_invalid_changes_are_explained() {
     let mut cluster = Cluster::start(3);
     let [one, two] = [1, 2].map(|node| cluster.id(node));
-    let unknown = cluster.refuses(1, &["assign", "fffffffffff", "--zone", "z", "--gateway"]);
+    let unknown = cluster.run_failing(1, &["assign", "fffffffffff", "--zone", "z", "--gateway"]);
     contains_all(&unknown, &["trellis node list", "trellis node connect ID@HOST:PORT"]);
     contains_all(
-        &cluster.refuses(1, &["assign", "", "--gateway"]),
+        &cluster.run_failing(1, &["assign", "", "--gateway"]),
         &["use a longer prefix", &one],
     );
-    contains_all(&cluster.refuses(1, &["apply"]), &["nothing is staged"]);
-    contains_all(&cluster.refuses(1, &["config"]), &["--replication-factor N"]);
+    contains_all(&cluster.run_failing(1, &["apply"]), &["nothing is staged"]);
+    contains_all(&cluster.run_failing(1, &["config"]), &["--replication-factor N"]);
     fails(2, &["layout", "assign", &one, "--capacity", "2T"]);
     fails(2, &["layout", "config", "--zone-redundancy", "most"]);
     fails(2, &["layout", "config", "--replication-factor", "0"]);
 
-    cluster.says(1, &["remove", &two]);
-    let too_few = cluster.refuses(1, &["apply"]);
+    cluster.run(1, &["remove", &two]);
+    let too_few = cluster.run_failing(1, &["apply"]);
     contains_all(
         &too_few,
         &[
@@ -231,7 +231,7 @@ fn zones_and_replicas_change_and_what_cannot_be_is_explained() {
             "add nodes or lower the replication factor",
         ],
     );
-    cluster.says(1, &["config", "--replication-factor", "2"]);
+    cluster.run(1, &["config", "--replication-factor", "2"]);
     let (data, mut kept) = (
         cluster.home.path().to_owned(),
         cluster.json(1, &["show"])["staged"].take(),
@@ -249,29 +249,29 @@ fn zones_and_replicas_change_and_what_cannot_be_is_explained() {
     assert_eq!(
         cluster.json(1, &["show"])["staged"].take(),
         kept,
-        "what is staged is durable"
+        "staged changes are durable"
     );
-    let forgotten = cluster.says(1, &["revert"]);
+    let forgotten = cluster.run(1, &["revert"]);
     contains_all(&forgotten, &["Discarded", "remove node", "replication factor 2"]);
     kept = cluster.json(1, &["show"])["staged"].take();
     assert_eq!(kept["nodes"].as_array().unwrap().len(), 0);
 
-    cluster.says(2, &["assign", &one, "--zone", "zone-2"]);
+    cluster.run(2, &["assign", &one, "--zone", "zone-2"]);
     let zones = ["config", "--zone-redundancy", "2", "--replication-factor", "2"];
-    cluster.says(2, &zones);
+    cluster.run(2, &zones);
     let preview = cluster.json(2, &["preview"]);
     assert_eq!(
         (&preview["version"], &preview["zone_redundancy"]),
         (&Value::from(2), &Value::from(2))
     );
-    cluster.says(2, &["apply"]);
+    cluster.run(2, &["apply"]);
     cluster.wait_until_settled(2);
     let layout = cluster.json(3, &["show"]);
     assert_eq!(
         (&layout["replication_factor"], &layout["zone_redundancy"]),
         (&Value::from(2), &Value::from(2))
     );
-    assert!(has_keys(&data), "what was there is there");
+    assert!(has_keys(&data), "existing keys are kept");
 }
 
 fn has_keys(data: &Path) -> bool {
@@ -280,22 +280,22 @@ fn has_keys(data: &Path) -> bool {
 }
 
 #[test]
-fn work_in_the_background_is_told_of_and_can_be_waited_for() {
+fn background_work_is_listed_and_can_be_awaited() {
     let mut cluster = Cluster::start(3);
-    let folder = cluster.folder(2);
+    let dir = cluster.dir(2);
     let is_compared = || {
-        trellis(&["repair", "compare", "--wait", "--data", &folder])
+        trellis(&["repair", "compare", "--wait", "--data", &dir])
             .status()
             .unwrap()
             .success()
     };
-    // As long as not all are connected, some partitions cannot be compared, and it says so.
-    cluster.dev.wait_until("all is compared", is_compared);
-    let unforced = fails(1, &["repair", "reconcile", "--data", &folder]);
+    // Until all nodes are connected, some partitions cannot be compared, and the command fails.
+    cluster.dev.wait_until("all partitions are compared", is_compared);
+    let unforced = fails(1, &["repair", "reconcile", "--data", &dir]);
     assert!(unforced.contains("nothing to reconcile"), "{unforced}");
-    let scrubbed = ok(&["repair", "scrub", "--wait", "--data", &folder]);
+    let scrubbed = ok(&["repair", "scrub", "--wait", "--data", &dir]);
     contains_all(&scrubbed, &["done in"]);
-    let workers = json(&["worker", "list", "--json", "--data", &folder]);
+    let workers = json(&["worker", "list", "--json", "--data", &dir]);
     let worker = |name: &str| {
         let all = workers.as_array().unwrap();
         all.iter().find(|worker| worker["worker"] == name).unwrap().clone()
@@ -307,103 +307,100 @@ fn work_in_the_background_is_told_of_and_can_be_waited_for() {
     );
     assert!(worker("scrub")["runs"].as_u64() >= Some(1));
     assert_eq!(worker("membership")["steps"], 2);
-    let table = ok(&["worker", "list", "--data", &folder]);
+    let table = ok(&["worker", "list", "--data", &dir]);
     contains_all(
         &table,
         &["WORKER", "comparison", " partitions", "2 of 2 nodes connected"],
     );
-    let evidence = json(&["status", "--json", "--data", &folder])["copies"].take();
+    let evidence = json(&["status", "--json", "--data", &dir])["copies"].take();
     assert!(evidence["below"].is_array() && evidence["missing"]["at_least"]["bytes"].is_u64());
 }
 
-/// Asks to force the layout without these nodes, at the node of a folder.
-fn force(folder: &str, lost: &[&str], more: &[&str]) -> Vec<String> {
+/// The arguments of `trellis layout force_arguments` that declare these nodes lost, for the node in the given directory.
+fn force_arguments(dir: &str, lost: &[&str], more: &[&str]) -> Vec<String> {
     let lost = lost.iter().flat_map(|id| ["--lost", id]);
-    let all = ["layout", "force", "--epoch", "1", "--data", folder]
+    let all = ["layout", "force", "--epoch", "1", "--data", dir]
         .into_iter()
         .chain(lost);
     all.chain(more.iter().copied()).map(str::to_owned).collect()
 }
 
 #[test]
-fn a_layout_is_forced_only_when_it_is_needed_and_said_so() {
+fn layout_is_forced_only_if_necessary_and_confirmed() {
     let mut cluster = Cluster::start(3);
     let (one, two, three) = (cluster.id(1), cluster.id(2), cluster.id(3));
-    let (here, there) = (cluster.folder(1), cluster.folder(2));
-    let refuses = |lost: &[&str], more: &[&str]| {
-        let arguments = force(&here, lost, more);
+    let (here, there) = (cluster.dir(1), cluster.dir(2));
+    let run_failing = |lost: &[&str], more: &[&str]| {
+        let arguments = force_arguments(&here, lost, more);
         fails(1, &arguments.iter().map(String::as_str).collect::<Vec<_>>())
     };
-    let says = |lost: &[&str], more: &[&str]| {
-        let arguments = force(&here, lost, more);
+    let run = |lost: &[&str], more: &[&str]| {
+        let arguments = force_arguments(&here, lost, more);
         ok(&arguments.iter().map(String::as_str).collect::<Vec<_>>())
     };
-    let heard = "--although-heard";
-    let asked_at_once = refuses(&[&two, &three], &[]);
+    let allow_recent = "--although-heard";
+    let too_soon = run_failing(&[&two, &three], &[]);
+    contains_all(&too_soon, &["less than 60 seconds ago", &two, "--allow-recently-seen"]);
     contains_all(
-        &asked_at_once,
-        &["less than 60 seconds ago", &two, "--allow-recently-seen"],
-    );
-    contains_all(
-        &refuses(&[&two], &[heard]),
+        &run_failing(&[&two], &[allow_recent]),
         &["no quorum is lost", "trellis node replace"],
     );
-    contains_all(&refuses(&[&one, &two], &[heard]), &["is this node"]);
-    let too_few = refuses(&[&two, &three], &[heard]);
+    contains_all(&run_failing(&[&one, &two], &[allow_recent]), &["is this node"]);
+    let too_few = run_failing(&[&two, &three], &[allow_recent]);
     contains_all(&too_few, &["--replication-factor", "Nothing was changed"]);
 
     let keys = json(&["key", "list", "--json", "--data", &here]);
     let owner = keys[0]["id"].as_str().unwrap();
     ok(&["bucket", "create", "photos", "--owner", owner, "--data", &here]);
-    cluster.says(1, &["config", "--replication-factor", "1"]);
-    let shown = says(&[&two, &three], &[heard]);
-    let told = ["1 of 3 storage nodes", "MAY BE LOST", "--version 2 --yes-lose-data"];
-    contains_all(&shown, &told);
+    cluster.run(1, &["config", "--replication-factor", "1"]);
+    let shown = run(&[&two, &three], &[allow_recent]);
+    let expected = ["1 of 3 storage nodes", "MAY BE LOST", "--version 2 --yes-lose-data"];
+    contains_all(&shown, &expected);
     let buckets = [
         "names and access keys are kept, except",
         "photos  stays readable; the latest writes",
     ];
     contains_all(&shown, &buckets);
-    assert_eq!(cluster.json(1, &["show"])["version"], 1, "it was only shown");
-    let stale = refuses(&[&two, &three], &[heard, "--version", "3", "--yes-lose-data"]);
+    assert_eq!(cluster.json(1, &["show"])["version"], 1, "a preview changes nothing");
+    let stale = run_failing(&[&two, &three], &[allow_recent, "--version", "3", "--yes-lose-data"]);
     contains_all(&stale, &["version 2"]);
 
-    let unnumbered = force(&here, &[&two, &three], &[heard, "--yes-lose-data"]);
+    let unnumbered = force_arguments(&here, &[&two, &three], &[allow_recent, "--yes-lose-data"]);
     let unnumbered: Vec<&str> = unnumbered.iter().map(String::as_str).collect();
     contains_all(&fails(2, &unnumbered), &["--version"]);
 
-    let done = says(&[&two, &three], &[heard, "--version", "2", "--yes-lose-data"]);
+    let done = run(&[&two, &three], &[allow_recent, "--version", "2", "--yes-lose-data"]);
     contains_all(&done, &["layout 2 was forced, epoch 1"]);
     let is_settled = || {
         let layout = json(&["layout", "show", "--json", "--data", &here]);
         layout["state"] == "settled" && layout["epoch"] == 1 && layout["staged"]["replication_factor"].is_null()
     };
-    cluster.dev.wait_until("the rest is settled", is_settled);
+    cluster.dev.wait_until("the survivor is synced", is_settled);
     let forced = cluster.versions(1)[0]["forced"].clone();
     assert_eq!((&forced["epoch"], &forced["gone"]), (&Value::from(1), &Value::from(0)));
     assert_eq!(forced["lost"].as_array().unwrap().len(), 2);
     assert!(forced["doubtful"].as_u64().unwrap() > 0);
-    let history = cluster.says(1, &["history"]);
+    let history = cluster.run(1, &["history"]);
     contains_all(&history, &["Layout 2 was forced, epoch 1", &two]);
-    let health = |folder: &str| json(&["status", "--json", "--data", folder])["health"].clone();
-    cluster.dev.wait_until("the lost know it", || {
+    let health = |dir: &str| json(&["status", "--json", "--data", dir])["health"].clone();
+    cluster.dev.wait_until("a lost node reports its state", || {
         let reason = health(&there)["reason"].as_str().unwrap().to_owned();
         reason.contains("declared lost") && reason.contains("new node with an empty data directory")
     });
     assert_eq!(health(&here)["state"], "well");
-    contains_all(&refuses(&[&two], &[heard]), &["no quorum is lost"]);
-    let back = cluster.refuses(1, &["assign", &two, "--zone", "attic", "--gateway"]);
+    contains_all(&run_failing(&[&two], &[allow_recent]), &["no quorum is lost"]);
+    let back = cluster.run_failing(1, &["assign", &two, "--zone", "attic", "--gateway"]);
     contains_all(&back, &["declared lost", "trellis node init"]);
 }
 
-/// Knows no nodes, stages what it is told, and then answers nothing more.
-fn stage_and_hang_up(listener: &UnixListener) {
+/// A mock node that lists no nodes, confirms one staged change, and then closes the connection.
+fn stage_and_disconnect(listener: &UnixListener) {
     let (mut stream, _) = listener.accept().unwrap();
     let mut reader = BufReader::new(stream.try_clone().unwrap());
     let staged = r#"{"nodes": [{"change": "assign", "id": "0123abcd", "zone": "attic", "tags": [],
         "role": {"kind": "storage", "capacity_bytes": 2000000000000}}],
         "replication_factor": null, "zone_redundancy": null, "away": null}"#;
-    for answer in ["[]", staged] {
+    for response in ["[]", staged] {
         let (mut line, mut bytes) = (String::new(), 0);
         while reader.read_line(&mut line).unwrap() > 2 {
             if let Some(length) = line.to_ascii_lowercase().strip_prefix("content-length:") {
@@ -412,16 +409,16 @@ fn stage_and_hang_up(listener: &UnixListener) {
             line.clear();
         }
         reader.read_exact(&mut vec![0; bytes]).unwrap();
-        let length = answer.len();
-        write!(stream, "HTTP/1.1 200 OK\r\ncontent-length: {length}\r\n\r\n{answer}").unwrap();
+        let length = response.len();
+        write!(stream, "HTTP/1.1 200 OK\r\ncontent-length: {length}\r\n\r\n{response}").unwrap();
     }
 }
 
 #[test]
-fn what_was_staged_is_a_success_whatever_becomes_of_the_warning() {
+fn assign_succeeds_even_if_the_capacity_warning_cannot_be_fetched() {
     let home = tempfile::tempdir().unwrap();
     let listener = UnixListener::bind(home.path().join("admin.sock")).unwrap();
-    let node = thread::spawn(move || stage_and_hang_up(&listener));
+    let node = thread::spawn(move || stage_and_disconnect(&listener));
     let assign = ["layout", "assign", "0123abcd", "--zone", "attic", "--capacity", "2TB"];
     let staged = ok(&[&assign[..], &["--data", text(home.path())]].concat());
     assert!(

@@ -1,4 +1,4 @@
-//! A node that is away for long when a layout is applied: by the commands that people type, on servers of their own.
+//! Applying a layout while a node has been offline for a long time, with separate server processes.
 
 use std::fs;
 
@@ -8,8 +8,8 @@ use super::generated::Servers;
 use super::support::{Running, fails, json, status, trellis};
 
 impl Servers {
-    /// Servers that wait for nobody.
-    fn impatient(nodes: u16) -> Self {
+    /// Generates servers that leave out an offline node immediately.
+    fn without_absence_delay(nodes: u16) -> Self {
         let servers = Servers::generate(nodes, 3 * nodes);
         for number in 1..=nodes {
             let mut config = fs::read_to_string(servers.config(number)).unwrap();
@@ -24,26 +24,26 @@ impl Servers {
         status(&["--config", &self.config(1)])
     }
 
-    /// A layout that keeps the fourth node, which is away: all commands say that it is not done, and why.
-    fn waits_for_the_fourth(&self) {
+    /// Applies a layout that keeps the offline fourth node, and checks that all commands report the wait for that node.
+    fn assert_waits_for_fourth(&self) {
         let (first, fourth) = (self.id(1), self.id(4));
         let fourth = &fourth[..16];
-        self.says(1, &["layout", "config", "--away", "keep"]);
-        self.says(1, &["layout", "assign", &first, "--zone", "attic"]);
+        self.run_on(1, &["layout", "config", "--away", "keep"]);
+        self.run_on(1, &["layout", "assign", &first, "--zone", "attic"]);
         let config = self.config(1);
         let waited = fails(1, &["layout", "apply", "--wait", "--config", &config]);
-        let (history, status) = (self.says(1, &["layout", "history"]), self.status());
-        for said in [waited, history] {
+        let (history, status) = (self.run_on(1, &["layout", "history"]), self.status());
+        for output in [waited, history] {
             assert!(
-                said.contains(&format!("Waiting for {fourth}, which is unreachable")),
-                "{said}"
+                output.contains(&format!("Waiting for {fourth}, which is unreachable")),
+                "{output}"
             );
         }
         let layout = status.lines().find(|line| line.starts_with("layout")).unwrap();
         assert!(layout.contains("waiting for") && layout.contains(fourth), "{layout}");
     }
 
-    /// Nodes that the first one is connected to, and itself.
+    /// The number of nodes that the first node can reach, including itself.
     fn connected(&self) -> usize {
         let nodes = json(&["node", "list", "--json", "--config", &self.config(1)]);
         let is_up = |node: &&serde_json::Value| node["state"] == "connected" || node["state"] == "this-node";
@@ -52,33 +52,33 @@ impl Servers {
 }
 
 #[test]
-fn what_it_stored_goes_to_others_and_it_has_a_part_again_when_it_is_back() {
-    let servers = Servers::impatient(4);
+fn offline_node_is_left_out_and_regains_its_role_when_it_returns() {
+    let servers = Servers::without_absence_delay(4);
     let mut running: Vec<Running> = (1..=4).map(|number| servers.start(number)).collect();
     running[0].wait_until("all are connected", || servers.connected() == 4);
     running.pop().unwrap().kill();
-    running[0].wait_until("one is missed", || servers.connected() == 3);
-    running[0].wait_until("it has been asked in vain, and all is counted", || {
+    running[0].wait_until("one is disconnected", || servers.connected() == 3);
+    running[0].wait_until("the preview leaves out the offline node", || {
         let preview = trellis(&["layout", "preview", "--config", &servers.config(1)]).output();
         String::from_utf8(preview.unwrap().stdout).unwrap().contains("LEFT OUT")
     });
-    servers.waits_for_the_fourth();
-    servers.says(1, &["layout", "config", "--away", "keep"]);
-    let refused = fails(1, &["layout", "preview", "--config", &servers.config(1)]);
-    assert!(refused.contains("match the current layout"), "{refused}");
-    servers.says(1, &["layout", "revert"]);
-    let refused = fails(
+    servers.assert_waits_for_fourth();
+    servers.run_on(1, &["layout", "config", "--away", "keep"]);
+    let error = fails(1, &["layout", "preview", "--config", &servers.config(1)]);
+    assert!(error.contains("match the current layout"), "{error}");
+    servers.run_on(1, &["layout", "revert"]);
+    let error = fails(
         1,
         &["layout", "apply", "--hash", "no-such", "--config", &servers.config(1)],
     );
-    assert!(refused.contains("not the previewed layout"), "{refused}");
-    let applied = servers.says(1, &["layout", "apply", "--wait"]);
+    assert!(error.contains("not the previewed layout"), "{error}");
+    let applied = servers.run_on(1, &["layout", "apply", "--wait"]);
     assert!(applied.contains("the migration has finished"), "{applied}");
-    running[0].wait_until("all is full", || servers.status().contains("replicas in sync:"));
+    running[0].wait_until("redundancy is full", || servers.status().contains("replicas in sync:"));
 
     let mut back = servers.start(4);
     running[0].wait_until("it is back", || servers.connected() == 4);
-    let shown = servers.says(1, &["layout", "show"]);
+    let shown = servers.run_on(1, &["layout", "show"]);
     assert!(
         shown.contains("LEFT OUT") && shown.contains("Online again after being left out"),
         "{shown}"
@@ -88,11 +88,11 @@ fn what_it_stored_goes_to_others_and_it_has_a_part_again_when_it_is_back() {
         status.contains("was left out of the layout while it was offline"),
         "{status}"
     );
-    let applied = servers.says(1, &["layout", "apply", "--wait"]);
+    let applied = servers.run_on(1, &["layout", "apply", "--wait"]);
     assert!(applied.contains("the migration has finished"), "{applied}");
-    let shown = servers.says(1, &["layout", "show"]);
+    let shown = servers.run_on(1, &["layout", "show"]);
     assert!(!shown.contains("LEFT OUT"), "{shown}");
-    back.wait_until("it stores", || servers.status().contains("replicas in sync:"));
+    back.wait_until("it is synced", || servers.status().contains("replicas in sync:"));
     running
         .into_iter()
         .chain([back])

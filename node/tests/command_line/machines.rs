@@ -1,10 +1,10 @@
-//! Three machines, three commands: `trellis up`, and `trellis join` on two more. Here each machine is a folder.
+//! Setting up a cluster with `trellis up` and `trellis join`. Each machine is simulated by a directory.
 
 use std::path::Path;
 
 use super::support::{Running, fails, free_ports, json, ok, status, text};
 
-/// Where a machine keeps its node, and where that listens.
+/// The options for a machine: its data directory, ports, capacity and zone.
 fn machine(home: &Path, name: &str) -> Vec<String> {
     let data = home.join(name).join("data");
     let port = free_ports(2);
@@ -96,15 +96,15 @@ fn join_replaces_a_failed_node_and_never_applies_a_layout_that_keeps_it() {
 }
 
 #[test]
-fn three_commands_make_a_cluster_of_three_machines() {
+fn up_and_two_joins_create_a_cluster_of_three_nodes() {
     let home = tempfile::tempdir().unwrap();
     let start = |name: &str, command: &[&str]| start(home.path(), name, command);
-    let (_first, said) = start("home", &["up"]);
-    let invitation = invitation(&said);
-    let (_second, said) = start("office", &["join", invitation]);
-    assert!(said.contains("1 more machine can join"), "{said}");
-    let (_third, said) = start("garden", &["join", invitation, "--yes"]);
-    assert!(said.contains("Every object will have 3 replicas"), "{said}");
+    let (_first, output) = start("home", &["up"]);
+    let invitation = invitation(&output);
+    let (_second, output) = start("office", &["join", invitation]);
+    assert!(output.contains("1 more machine can join"), "{output}");
+    let (_third, output) = start("garden", &["join", invitation, "--yes"]);
+    assert!(output.contains("Every object will have 3 replicas"), "{output}");
 
     let data = home.path().join("office").join("data");
     let layout = json(&["layout", "show", "--json", "--data", text(&data)]);
@@ -119,7 +119,7 @@ fn three_commands_make_a_cluster_of_three_machines() {
     assert_eq!(
         staged["nodes"].as_array().unwrap().len(),
         1,
-        "called by its zone: {staged}"
+        "addressed by its zone: {staged}"
     );
 
     let fourth = machine(home.path(), "fourth");
@@ -127,8 +127,8 @@ fn three_commands_make_a_cluster_of_three_machines() {
         .into_iter()
         .chain(fourth.iter().map(String::as_str))
         .collect();
-    let refused = fails(1, &arguments);
-    assert!(refused.contains("`trellis invite` prints a new one"), "{refused}");
+    let error = fails(1, &arguments);
+    assert!(error.contains("`trellis invite` prints a new one"), "{error}");
     let again = fails(
         1,
         &[
@@ -143,7 +143,7 @@ fn three_commands_make_a_cluster_of_three_machines() {
 }
 
 #[test]
-fn the_command_line_explains_itself() {
+fn cli_provides_version_help_man_pages_and_completions() {
     let version = ok(&["--version"]);
     assert_eq!(version.trim(), format!("trellis {}", env!("CARGO_PKG_VERSION")));
     assert!(ok(&["dev", "--help"]).contains("--s3"));

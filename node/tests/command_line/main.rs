@@ -1,4 +1,4 @@
-//! The program as people meet it: by the commands that they type, in processes of its own.
+//! End-to-end tests that run the `trellis` binary in separate processes, as an operator would.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail like tests")]
 

@@ -1,7 +1,7 @@
-//! What stands in the way of a start: each obstacle is named in one paragraph that says what to do, the process ends with
-//! an error, and nothing on the disk is touched.
+//! Failures at startup. For each one, the process prints one paragraph with the cause and the next step, exits with an
+//! error, and changes nothing on disk.
 
-mod scene;
+mod fixture;
 
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
@@ -13,149 +13,153 @@ use std::process::{Command, Output};
 
 use super::support::{Running, free_ports, ok, text, trellis};
 
-/// Nobody: owns nothing, and is not root.
-const STRANGER: u32 = 65_534;
+/// The unprivileged user and group `nobody`.
+const NOBODY_ID: u32 = 65_534;
 
-/// A configured node that ran before, in a folder of its own.
-struct Scene {
+/// A configured node that has run once, in a temporary directory.
+struct Fixture {
     home: tempfile::TempDir,
     s3: u16,
-    /// Keeps something as it is: a listener, a running node.
-    holds: Vec<Box<dyn std::any::Any>>,
+    /// Resources that must stay open during the test, such as a listener or a lock.
+    resources: Vec<Box<dyn std::any::Any>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Who {
+enum User {
     Anyone,
-    /// Root may do everything, also what a test forbids.
+    /// An unprivileged user, because root ignores file permissions.
     NotRoot,
 }
 
-struct Obstacle {
-    what: &'static str,
-    who: Who,
-    put_up: fn(&mut Scene),
-    /// What the error must contain.
-    says: &'static [&'static str],
-    /// `trellis config check` finds it too, and says the same.
+struct FailureCase {
+    name: &'static str,
+    user: User,
+    setup: fn(&mut Fixture),
+    /// The strings that the error must contain.
+    expected: &'static [&'static str],
+    /// Whether `trellis config check` reports the same error.
     is_checked: bool,
 }
 
-impl Obstacle {
-    /// Only a start finds it.
+impl FailureCase {
+    /// Marks a failure that `trellis config check` does not detect.
     fn unchecked(mut self) -> Self {
         self.is_checked = false;
         self
     }
 }
 
-fn obstacle(what: &'static str, put_up: fn(&mut Scene), says: &'static [&'static str]) -> Obstacle {
-    Obstacle {
-        what,
-        who: Who::Anyone,
-        put_up,
-        says,
+fn case(name: &'static str, setup: fn(&mut Fixture), expected: &'static [&'static str]) -> FailureCase {
+    FailureCase {
+        name,
+        user: User::Anyone,
+        setup,
+        expected,
         is_checked: true,
     }
 }
 
-fn denied(what: &'static str, put_up: fn(&mut Scene), says: &'static [&'static str]) -> Obstacle {
-    let who = Who::NotRoot;
-    Obstacle {
-        who,
-        ..obstacle(what, put_up, says)
+fn unprivileged_case(name: &'static str, setup: fn(&mut Fixture), expected: &'static [&'static str]) -> FailureCase {
+    let user = User::NotRoot;
+    FailureCase {
+        user,
+        ..case(name, setup, expected)
     }
 }
 
-/// Lets a stranger use everything.
-fn give_away(scene: &Scene) {
+/// Transfers all files to the unprivileged user, if the test runs as root.
+fn chown_to_nobody(fixture: &Fixture) {
     if rustix::process::getuid().is_root() {
         let given = Command::new("chown")
-            .args(["-R", &format!("{STRANGER}:{STRANGER}")])
-            .arg(scene.path(""))
+            .args(["-R", &format!("{NOBODY_ID}:{NOBODY_ID}")])
+            .arg(fixture.path(""))
             .status();
         assert!(given.unwrap().success());
     }
 }
 
-fn in_configuration() -> Vec<Obstacle> {
+fn configuration_cases() -> Vec<FailureCase> {
     vec![
-        obstacle(
+        case(
             "no configuration",
-            |scene| fs::remove_file(scene.path("node-1.toml")).unwrap(),
+            |fixture| fs::remove_file(fixture.path("node-1.toml")).unwrap(),
             &["cannot read the configuration", "node-1.toml"],
         ),
-        obstacle("no TOML", |scene| scene.edit("[s3]", "[s3"), &["node-1.toml", "line 6"]),
-        obstacle(
+        case(
+            "no TOML",
+            |fixture| fixture.edit("[s3]", "[s3"),
+            &["node-1.toml", "line 6"],
+        ),
+        case(
             "an unknown key",
-            |scene| scene.edit("region =", "regoin ="),
+            |fixture| fixture.edit("region =", "regoin ="),
             &["line 8", "unknown field `regoin`", "`region`"],
         ),
-        obstacle(
+        case(
             "an unknown table",
-            |scene| scene.edit("[links]", "[link]"),
+            |fixture| fixture.edit("[links]", "[link]"),
             &["line 10", "unknown field `link`"],
         ),
-        obstacle(
+        case(
             "a value of the wrong kind",
-            |scene| scene.edit("replication_factor = 1", "replication_factor = \"1\""),
+            |fixture| fixture.edit("replication_factor = 1", "replication_factor = \"1\""),
             &["line 15", "invalid type"],
         ),
-        obstacle(
+        case(
             "a value out of range",
-            |scene| scene.edit("[links]", "[limits]\nhedge_ms = 0\n[links]"),
+            |fixture| fixture.edit("[links]", "[limits]\nhedge_ms = 0\n[links]"),
             &["limits.hedge_ms", "is not between 1 and 60000"],
         ),
-        obstacle(
+        case(
             "no secret file",
-            |scene| fs::remove_file(scene.path("cluster.secret")).unwrap(),
+            |fixture| fs::remove_file(fixture.path("cluster.secret")).unwrap(),
             &["cluster_secret_file refers to", "cluster.secret, which does not exist"],
         ),
-        obstacle(
+        case(
             "no secret",
-            |scene| scene.edit("cluster_secret_file", "# cluster_secret_file"),
+            |fixture| fixture.edit("cluster_secret_file", "# cluster_secret_file"),
             &["cluster_secret_file", "TRELLIS_CLUSTER_SECRET", "trellis config secret"],
         ),
-        obstacle(
+        case(
             "a secret that others can read",
-            |scene| scene.chmod("cluster.secret", 0o644),
+            |fixture| fixture.chmod("cluster.secret", 0o644),
             &[
                 "cluster.secret is accessible to users other than its owner",
                 "chmod 600",
             ],
         ),
-        obstacle(
-            "a secret that is none",
-            |scene| fs::write(scene.path("cluster.secret"), "hush").unwrap(),
+        case(
+            "a malformed secret",
+            |fixture| fs::write(fixture.path("cluster.secret"), "hush").unwrap(),
             &["cluster.secret does not contain 64 hexadecimal digits"],
         ),
-        obstacle(
+        case(
             "credentials that others can read",
-            |scene| scene.chmod("credentials.env", 0o604),
+            |fixture| fixture.chmod("credentials.env", 0o604),
             &[
                 "credentials.env is accessible to users other than its owner",
                 "chmod 600",
             ],
         ),
-        denied(
+        unprivileged_case(
             "a secret that cannot be read",
-            |scene| {
-                give_away(scene);
-                scene.chmod("cluster.secret", 0);
+            |fixture| {
+                chown_to_nobody(fixture);
+                fixture.chmod("cluster.secret", 0);
             },
             &["cluster.secret", "Permission denied", "chown"],
         ),
     ]
 }
 
-fn in_surroundings() -> Vec<Obstacle> {
+fn conflict_cases() -> Vec<FailureCase> {
     vec![
-        obstacle(
+        case(
             "the S3 port is in use",
-            |scene| {
-                scene
-                    .holds
-                    .push(Box::new(TcpListener::bind(("127.0.0.1", scene.s3)).unwrap()))
+            |fixture| {
+                fixture
+                    .resources
+                    .push(Box::new(TcpListener::bind(("127.0.0.1", fixture.s3)).unwrap()))
             },
             &[
                 "cannot listen on 127.0.0.1:",
@@ -163,35 +167,38 @@ fn in_surroundings() -> Vec<Obstacle> {
                 "stop the process that uses this address, or choose another",
             ],
         ),
-        obstacle(
-            "the port for links is in use",
-            |scene| {
-                scene
-                    .holds
-                    .push(Box::new(TcpListener::bind(("127.0.0.1", scene.s3 + 1)).unwrap()))
+        case(
+            "the peer port is in use",
+            |fixture| {
+                fixture
+                    .resources
+                    .push(Box::new(TcpListener::bind(("127.0.0.1", fixture.s3 + 1)).unwrap()))
             },
             &["cannot listen on 127.0.0.1:", "for peer connections", "choose another"],
         ),
-        obstacle(
+        case(
             "the port for Prometheus is in use",
-            |scene| {
+            |fixture| {
                 let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-                scene.append(&format!("[metrics]\nlisten = \"{}\"\n", listener.local_addr().unwrap()));
-                scene.holds.push(Box::new(listener));
+                fixture.append(&format!("[metrics]\nlisten = \"{}\"\n", listener.local_addr().unwrap()));
+                fixture.resources.push(Box::new(listener));
             },
             &["cannot listen on 127.0.0.1:", "for Prometheus"],
         ),
-        obstacle(
+        case(
             "one port for two purposes",
-            |scene| scene.append(&format!("[metrics]\nlisten = \"127.0.0.1:{}\"\n", scene.s3)),
+            |fixture| fixture.append(&format!("[metrics]\nlisten = \"127.0.0.1:{}\"\n", fixture.s3)),
             &["cannot listen on 127.0.0.1:", "for Prometheus"],
         ),
-        obstacle(
-            "another process has the folder",
-            |scene| {
-                let lock = fs::File::options().write(true).open(scene.path("node-1/lock")).unwrap();
+        case(
+            "another process holds the lock",
+            |fixture| {
+                let lock = fs::File::options()
+                    .write(true)
+                    .open(fixture.path("node-1/lock"))
+                    .unwrap();
                 lock.try_lock().unwrap();
-                scene.holds.push(Box::new(lock));
+                fixture.resources.push(Box::new(lock));
             },
             &[
                 "node-1 is in use by another process",
@@ -202,49 +209,49 @@ fn in_surroundings() -> Vec<Obstacle> {
     ]
 }
 
-fn in_folder() -> Vec<Obstacle> {
+fn data_directory_cases() -> Vec<FailureCase> {
     vec![
-        obstacle(
-            "no data folder",
-            |scene| fs::remove_dir_all(scene.path("node-1")).unwrap(),
+        case(
+            "no data directory",
+            |fixture| fs::remove_dir_all(fixture.path("node-1")).unwrap(),
             &[
                 "node-1 is not the data directory of a node",
                 "its disk is mounted",
                 "trellis node init",
             ],
         ),
-        obstacle(
-            "an empty data folder",
-            |scene| {
-                fs::remove_dir_all(scene.path("node-1")).unwrap();
-                fs::create_dir(scene.path("node-1")).unwrap();
+        case(
+            "an empty data directory",
+            |fixture| {
+                fs::remove_dir_all(fixture.path("node-1")).unwrap();
+                fs::create_dir(fixture.path("node-1")).unwrap();
             },
             &["is not the data directory of a node", "its disk is mounted"],
         ),
-        obstacle(
-            "somebody else's folder",
-            |scene| {
-                fs::remove_dir_all(scene.path("node-1")).unwrap();
-                fs::create_dir(scene.path("node-1")).unwrap();
-                fs::write(scene.path("node-1/notes"), "").unwrap();
+        case(
+            "a directory with other files",
+            |fixture| {
+                fs::remove_dir_all(fixture.path("node-1")).unwrap();
+                fs::create_dir(fixture.path("node-1")).unwrap();
+                fs::write(fixture.path("node-1/notes"), "").unwrap();
             },
             &["contains other files, such as notes", "Check that the path is correct"],
         ),
-        obstacle(
-            "a file for a data folder",
-            |scene| {
-                fs::remove_dir_all(scene.path("node-1")).unwrap();
-                fs::write(scene.path("node-1"), "").unwrap();
+        case(
+            "a file in place of the data directory",
+            |fixture| {
+                fs::remove_dir_all(fixture.path("node-1")).unwrap();
+                fs::write(fixture.path("node-1"), "").unwrap();
             },
             &["node-1", "expected a directory but found a file"],
         ),
-        obstacle(
-            "an empty folder under the key of a node",
-            |scene| {
-                let key = fs::read(scene.path("node-1/node.key")).unwrap();
-                fs::remove_dir_all(scene.path("node-1")).unwrap();
-                ok(&["node", "init", "--data", text(&scene.path("node-1"))]);
-                fs::write(scene.path("node-1/node.key"), key).unwrap();
+        case(
+            "an empty directory with a node's key",
+            |fixture| {
+                let key = fs::read(fixture.path("node-1/node.key")).unwrap();
+                fs::remove_dir_all(fixture.path("node-1")).unwrap();
+                ok(&["node", "init", "--data", text(&fixture.path("node-1"))]);
+                fs::write(fixture.path("node-1/node.key"), key).unwrap();
             },
             &[
                 "this node's key with a different disk ID",
@@ -252,27 +259,27 @@ fn in_folder() -> Vec<Obstacle> {
                 "trellis node init",
             ],
         ),
-        obstacle(
+        case(
             "another cluster's layout",
-            |scene| scene.edit("zone-1", "zone-2"),
+            |fixture| fixture.edit("zone-1", "zone-2"),
             &[
                 "differs from the one that the node in",
                 "first started with",
                 "Undo the change",
             ],
         ),
-        obstacle(
-            "half of a node",
-            |scene| fs::remove_file(scene.path("node-1/disk-id")).unwrap(),
+        case(
+            "a missing disk ID",
+            |fixture| fs::remove_file(fixture.path("node-1/disk-id")).unwrap(),
             &[
                 "node-1 contains the rows of a node",
                 "disk-id is missing",
                 "restore these two files",
             ],
         ),
-        obstacle(
-            "rows that are gone",
-            |scene| fs::remove_dir_all(scene.path("node-1/rows")).unwrap(),
+        case(
+            "a missing row store",
+            |fixture| fs::remove_dir_all(fixture.path("node-1/rows")).unwrap(),
             &[
                 "are missing",
                 "node-1/rows/log",
@@ -280,49 +287,49 @@ fn in_folder() -> Vec<Obstacle> {
                 "trellis salvage",
             ],
         ),
-        obstacle(
+        case(
             "a log that was emptied",
-            |scene| {
-                fs::remove_dir_all(scene.path("node-1/rows/log")).unwrap();
-                fs::create_dir(scene.path("node-1/rows/log")).unwrap();
+            |fixture| {
+                fs::remove_dir_all(fixture.path("node-1/rows/log")).unwrap();
+                fs::create_dir(fixture.path("node-1/rows/log")).unwrap();
             },
             &["are missing", "no log segment", "trellis salvage"],
         ),
-        obstacle(
+        case(
             "a key that others can read",
-            |scene| scene.chmod("node-1/node.key", 0o640),
+            |fixture| fixture.chmod("node-1/node.key", 0o640),
             &["node.key is accessible to users other than its owner", "chmod 600"],
         ),
-        obstacle(
-            "a key that is none",
-            |scene| fs::write(scene.path("node-1/node.key"), "key").unwrap(),
+        case(
+            "a malformed key",
+            |fixture| fs::write(fixture.path("node-1/node.key"), "key").unwrap(),
             &["node.key does not contain"],
         ),
-        obstacle(
-            "a disk id that is none",
-            |scene| fs::write(scene.path("node-1/disk-id"), "id").unwrap(),
+        case(
+            "a malformed disk ID",
+            |fixture| fs::write(fixture.path("node-1/disk-id"), "id").unwrap(),
             &["disk-id does not contain 32 hexadecimal digits"],
         ),
-        obstacle(
+        case(
             "a newer format",
-            |scene| fs::write(scene.path("node-1/format"), "trellis data folder, format 99\n").unwrap(),
+            |fixture| fs::write(fixture.path("node-1/format"), "trellis data folder, format 99\n").unwrap(),
             &[
                 "node-1 has format 99",
                 "this version supports formats up to",
                 "run a newer version",
             ],
         ),
-        obstacle(
+        case(
             "no format",
-            |scene| fs::write(scene.path("node-1/format"), "?").unwrap(),
+            |fixture| fs::write(fixture.path("node-1/format"), "?").unwrap(),
             &["node-1 is damaged", "restore it"],
         ),
-        obstacle(
-            "a log that ends before it was closed",
-            |scene| {
+        case(
+            "a truncated log",
+            |fixture| {
                 let log = fs::File::options()
                     .write(true)
-                    .open(scene.path("node-1/rows/log/00000001.log"))
+                    .open(fixture.path("node-1/rows/log/00000001.log"))
                     .unwrap();
                 log.set_len(150).unwrap();
             },
@@ -333,53 +340,53 @@ fn in_folder() -> Vec<Obstacle> {
                 "trellis salvage",
             ],
         ),
-        denied(
-            "a folder that cannot be read",
-            |scene| {
-                give_away(scene);
-                scene.chmod("node-1", 0);
+        unprivileged_case(
+            "an unreadable directory",
+            |fixture| {
+                chown_to_nobody(fixture);
+                fixture.chmod("node-1", 0);
             },
             &["node-1", "Permission denied", "must be owned by the user", "chown -R"],
         ),
-        denied(
-            "a folder that cannot be written",
-            |scene| {
-                give_away(scene);
+        unprivileged_case(
+            "a read-only directory",
+            |fixture| {
+                chown_to_nobody(fixture);
                 for name in ["node-1", "node-1/rows", "node-1/rows/log"] {
-                    scene.chmod(name, 0o500);
+                    fixture.chmod(name, 0o500);
                 }
-                scene.chmod("node-1/lock", 0o400);
+                fixture.chmod("node-1/lock", 0o400);
             },
             &["node-1", "Permission denied", "must be owned by the user", "chown -R"],
         ),
     ]
 }
 
-fn is_refused(obstacle: &Obstacle) {
-    let (what, mut scene) = (obstacle.what, Scene::new());
-    (obstacle.put_up)(&mut scene);
-    let before = scene.content();
-    let output = scene.run_as(obstacle.who, &["server", "--config"]);
+fn assert_start_fails(case: &FailureCase) {
+    let (name, mut fixture) = (case.name, Fixture::new());
+    (case.setup)(&mut fixture);
+    let before = fixture.content();
+    let output = fixture.run_as(case.user, &["server", "--config"]);
     let error = String::from_utf8_lossy(&output.stderr).into_owned();
-    if obstacle.is_checked {
-        let checked = scene.run_as(obstacle.who, &["config", "check"]);
+    if case.is_checked {
+        let checked = fixture.run_as(case.user, &["config", "check"]);
         let found = String::from_utf8_lossy(&checked.stderr);
-        assert_eq!((checked.status.code(), &*found), (Some(1), &*error), "{what}");
+        assert_eq!((checked.status.code(), &*found), (Some(1), &*error), "{name}");
     }
-    assert_eq!(output.status.code(), Some(1), "{what}: {error}");
-    for said in obstacle.says {
-        assert!(error.contains(said), "{what}: no {said:?} in: {error}");
+    assert_eq!(output.status.code(), Some(1), "{name}: {error}");
+    for part in case.expected {
+        assert!(error.contains(part), "{name}: no {part:?} in: {error}");
     }
     let paragraph = error.trim_end();
     assert!(
         paragraph.starts_with("error: ") || paragraph.starts_with("trellis: "),
-        "{what}: {error}"
+        "{name}: {error}"
     );
     assert!(
         !error.contains("panicked") && !paragraph.contains("\n\n"),
-        "{what}: {error}"
+        "{name}: {error}"
     );
-    let after = scene.content();
+    let after = fixture.content();
     let changed = before
         .iter()
         .filter(|(path, held)| after.get(*path) != Some(held))
@@ -388,36 +395,36 @@ fn is_refused(obstacle: &Obstacle) {
     assert_eq!(
         changed.chain(new).collect::<Vec<&PathBuf>>(),
         Vec::<&Path>::new(),
-        "{what}"
+        "{name}"
     );
 }
 
-fn in_block_folders() -> Vec<Obstacle> {
+fn block_directory_cases() -> Vec<FailureCase> {
     vec![
-        obstacle(
-            "a block folder that is not there",
-            |scene| scene.append("[[block_folder]]\npath = \"disk\"\ncapacity = \"1GB\"\n"),
+        case(
+            "a missing block directory",
+            |fixture| fixture.append("[[block_folder]]\npath = \"disk\"\ncapacity = \"1GB\"\n"),
             &["disk does not exist", "its disk is mounted"],
         ),
-        obstacle(
-            "a new block folder for two bytes",
-            |scene| {
-                fs::create_dir(scene.path("disk")).unwrap();
-                scene.append("[[block_folder]]\npath = \"disk\"\ncapacity = 2\n");
-                scene.append("[[block_folder]]\npath = \"node-1/blocks\"\ncapacity = \"1GB\"\n");
+        case(
+            "a new block directory with a capacity of two bytes",
+            |fixture| {
+                fs::create_dir(fixture.path("disk")).unwrap();
+                fixture.append("[[block_folder]]\npath = \"disk\"\ncapacity = 2\n");
+                fixture.append("[[block_folder]]\npath = \"node-1/blocks\"\ncapacity = \"1GB\"\n");
             },
             &["disk is invalid", "2 bytes", "2TB"],
         ),
-        obstacle(
-            "a block folder that is not named any more",
-            |scene| {
-                let before = fs::read_to_string(scene.path("node-1.toml")).unwrap();
-                fs::create_dir(scene.path("disk")).unwrap();
+        case(
+            "a block directory that is no longer configured",
+            |fixture| {
+                let before = fs::read_to_string(fixture.path("node-1.toml")).unwrap();
+                fs::create_dir(fixture.path("disk")).unwrap();
                 for name in ["disk", "node-1/blocks"] {
-                    scene.append(&format!("[[block_folder]]\npath = \"{name}\"\ncapacity = \"1GB\"\n"));
+                    fixture.append(&format!("[[block_folder]]\npath = \"{name}\"\ncapacity = \"1GB\"\n"));
                 }
-                scene.run_once();
-                fs::write(scene.path("node-1.toml"), before).unwrap();
+                fixture.run_once();
+                fs::write(fixture.path("node-1.toml"), before).unwrap();
             },
             &[
                 "disk contains blocks of this node",
@@ -429,38 +436,38 @@ fn in_block_folders() -> Vec<Obstacle> {
 }
 
 #[test]
-fn what_is_wrong_with_block_folders_is_said() {
-    in_block_folders().iter().for_each(is_refused);
+fn block_directory_errors_are_explained() {
+    block_directory_cases().iter().for_each(assert_start_fails);
 }
 
 #[test]
-fn what_is_wrong_with_a_configuration_is_said() {
-    in_configuration().iter().for_each(is_refused);
+fn configuration_errors_are_explained() {
+    configuration_cases().iter().for_each(assert_start_fails);
 }
 
 #[test]
-fn what_is_in_the_way_around_a_node_is_said() {
-    in_surroundings().iter().for_each(is_refused);
+fn port_and_lock_conflicts_are_explained() {
+    conflict_cases().iter().for_each(assert_start_fails);
 }
 
 #[test]
-fn what_is_wrong_with_a_data_folder_is_said() {
-    in_folder().iter().for_each(is_refused);
+fn data_directory_errors_are_explained() {
+    data_directory_cases().iter().for_each(assert_start_fails);
 }
 
 #[test]
-fn rows_that_a_crash_left_are_checked_without_a_change() {
-    let scene = Scene::new();
-    let check = || scene.run_as(Who::Anyone, &["config", "check"]);
-    fs::remove_file(scene.path("node-1/rows/closed")).unwrap();
+fn config_check_verifies_the_log_after_a_crash_without_changing_it() {
+    let fixture = Fixture::new();
+    let check = || fixture.run_as(User::Anyone, &["config", "check"]);
+    fs::remove_file(fixture.path("node-1/rows/closed")).unwrap();
     assert!(check().status.success());
-    let log = scene.path("node-1/rows/log/00000001.log");
+    let log = fixture.path("node-1/rows/log/00000001.log");
     let mut bytes = fs::read(&log).unwrap();
     bytes.truncate(200);
     fs::write(log, bytes).unwrap();
-    let before = scene.content();
+    let before = fixture.content();
     let checked = check();
     let error = String::from_utf8(checked.stderr).unwrap();
     assert!(!checked.status.success() && error.contains("was truncated"), "{error}");
-    assert_eq!(scene.content(), before);
+    assert_eq!(fixture.content(), before);
 }

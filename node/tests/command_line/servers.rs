@@ -1,4 +1,4 @@
-//! The program as people meet it: starts and stops, keys and buckets, three servers, and every common mistake.
+//! Basic operation: starting and stopping, keys and buckets, a cluster of three servers, and common mistakes.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -21,7 +21,7 @@ fn ids(list: &Value) -> Vec<&str> {
 }
 
 #[test]
-fn the_first_start_of_dev_writes_what_clients_need_and_sigterm_ends_it() {
+fn dev_writes_client_settings_and_exits_on_sigterm() {
     let home = tempfile::tempdir().unwrap();
     let data = home.path();
     let dev = Running::dev(data, &[]);
@@ -47,7 +47,7 @@ fn the_first_start_of_dev_writes_what_clients_need_and_sigterm_ends_it() {
 }
 
 #[test]
-fn everything_is_there_after_kill_9_and_another_number_of_nodes_is_refused() {
+fn dev_keeps_its_data_after_sigkill_and_rejects_another_node_count() {
     let home = tempfile::tempdir().unwrap();
     let data = home.path();
     let credentials = || fs::read_to_string(data.join("credentials.env")).unwrap();
@@ -67,7 +67,7 @@ fn everything_is_there_after_kill_9_and_another_number_of_nodes_is_refused() {
 }
 
 #[test]
-fn rights_in_buckets_are_given_and_taken() {
+fn bucket_permissions_are_granted_and_revoked() {
     let home = tempfile::tempdir().unwrap();
     let data = text(home.path());
     let _dev = Running::dev(home.path(), &[]);
@@ -100,8 +100,11 @@ fn rights_in_buckets_are_given_and_taken() {
     let list = ok(&["bucket", "list", "--data", data]);
     assert!(list.contains("everyone (public), anna writes"), "{list}");
 
-    let strangers = refused(&["bucket", "allow", "photos", "--everyone", "--write"]);
-    assert!(strangers.contains("can only be granted read access"), "{strangers}");
+    let public_write = refused(&["bucket", "allow", "photos", "--everyone", "--write"]);
+    assert!(
+        public_write.contains("can only be granted read access"),
+        "{public_write}"
+    );
     let owner = refused(&["bucket", "deny", "photos", "--key", "dev"]);
     assert!(owner.contains("owns the bucket"), "{owner}");
     assert_eq!(
@@ -180,7 +183,7 @@ fn keys_and_buckets_are_created_listed_and_deleted() {
 }
 
 #[test]
-fn three_servers_form_a_cluster_that_survives_one() {
+fn cluster_of_three_servers_survives_one_failure() {
     let three = Three::generate();
     let mut nodes: Vec<Running> = (1..=3).map(|number| three.start(number)).collect();
     for (node, endpoint) in nodes.iter_mut().zip(&three.endpoints) {
@@ -189,7 +192,7 @@ fn three_servers_form_a_cluster_that_survives_one() {
     for number in 1..=3 {
         nodes[0].wait_until("all are connected", || three.connected(number) == 2);
     }
-    nodes[0].wait_until("all have compared their copies", || {
+    nodes[0].wait_until("all replicas are verified", || {
         let (code, report) = health_report(&three.endpoints[1]);
         let copies = &report["redundancy"];
         assert_eq!(copies["full_until_ms"].is_null(), copies["state"] != "full", "{report}");
@@ -197,22 +200,27 @@ fn three_servers_form_a_cluster_that_survives_one() {
     });
     let waited = json(&["wait", "--json", "--config", &three.config(3)]);
     assert!(waited["full"] == true && waited["partitions_below"] == 0, "{waited}");
-    let table = status(&["--data", text(three.folder.path())]);
+    let table = status(&["--data", text(three.dir.path())]);
     assert!(
         table.contains("this node") && table.matches("connected").count() == 2,
         "{table}"
     );
     for number in 1..=3 {
-        let told = three.status(number)["disks"].take();
+        let reported = three.status(number)["disks"].take();
         let has_disks = |node: &Value| !node["disks"].as_array().unwrap().is_empty();
-        let of_all = told.as_array().unwrap().iter().filter(|node| has_disks(node)).count();
-        assert_eq!(of_all, 3, "node {number} tells of the disks of all: {told}");
+        let of_all = reported
+            .as_array()
+            .unwrap()
+            .iter()
+            .filter(|node| has_disks(node))
+            .count();
+        assert_eq!(of_all, 3, "node {number} reports the disks of all nodes: {reported}");
     }
-    let ends_with = |code: i32| {
-        let asked = trellis(&["status", "--config", &three.config(1)]).output().unwrap();
-        asked.status.code() == Some(code)
+    let exits_with = |code: i32| {
+        let output = trellis(&["status", "--config", &three.config(1)]).output().unwrap();
+        output.status.code() == Some(code)
     };
-    nodes[0].wait_until("nothing is wrong", || ends_with(0));
+    nodes[0].wait_until("nothing is wrong", || exits_with(0));
     let credentials = fs::read_to_string(three.path("credentials.env".to_owned())).unwrap();
     let keys = json(&["key", "list", "--json", "--config", &three.config(2)]);
     assert_eq!(ids(&keys).len(), 1, "the first key was created once");
@@ -220,22 +228,22 @@ fn three_servers_form_a_cluster_that_survives_one() {
 
     nodes.remove(2).kill();
     nodes[0].wait_until("the loss is seen", || three.connected(1) == 1);
-    assert!(ends_with(3), "it serves, and a node is missing");
+    assert!(exits_with(3), "it serves, and a node is missing");
     let first = ids(&keys)[0].to_owned();
     ok(&["key", "create", "while one is away", "--config", &three.config(1)]);
     ok(&["key", "delete", &first, "--config", &three.config(2)]);
-    let (code, lacking) = health_report(&three.endpoints[0]);
+    let (code, degraded) = health_report(&three.endpoints[0]);
     assert_eq!(
-        (code, &lacking["serving"]),
+        (code, &degraded["serving"]),
         (200, &Value::Bool(true)),
-        "it serves with a copy less"
+        "it serves with two replicas"
     );
-    let copies = &lacking["redundancy"];
-    assert_ne!(copies["state"], "full", "{lacking}");
+    let copies = &degraded["redundancy"];
+    assert_ne!(copies["state"], "full", "{degraded}");
     assert_eq!(copies["full_until_ms"], Value::Null);
     let missing = fails(3, &["wait", "--timeout", "0s", "--config", &three.config(1)]);
     assert!(missing.contains("trellis status"), "{missing}");
-    nodes[0].wait_until("it is said what is missing, and why", || {
+    nodes[0].wait_until("the missing data and its cause are reported", || {
         let (_, report) = health_report(&three.endpoints[0]);
         let away = |cause: &Value| cause["why"] == "away" && cause["nodes"] == 1 && cause["copies"] == 512;
         let copies = &report["redundancy"];
@@ -252,9 +260,9 @@ fn three_servers_form_a_cluster_that_survives_one() {
         "{}",
         lone().1
     );
-    assert!(ends_with(4), "it does not serve");
+    assert!(exits_with(4), "it does not serve");
 
-    // Alone it decides nothing, not even to go on alone, and says for want of whom.
+    // A minority cannot commit any layout, not even one that removes the others. The error names the unreachable nodes.
     let [second, third] = [2, 3].map(|number| three.id(number)[..16].to_owned());
     let staged = |words: &[&str]| ok(&[&["layout"], words, &["--config", &three.config(1)]].concat());
     staged(&["config", "--replication-factor", "1"]);
@@ -287,8 +295,8 @@ fn health_report(endpoint: &str) -> (u16, Value) {
     (code, serde_json::from_str(&body).unwrap())
 }
 
-/// How far one node of the three has written down that another was.
-fn remembered(three: &Three, by: usize, of: usize) -> Option<u64> {
+/// The commit position of node `of` that node `by` has persisted.
+fn persisted_position(three: &Three, by: usize, of: usize) -> Option<u64> {
     let id = ok(&["node", "id", "--data", text(&three.path(format!("node-{of}")))]);
     let key = id.split('-').next().unwrap();
     let peers = fs::read_to_string(three.path(format!("node-{by}/peers"))).ok()?;
@@ -297,15 +305,15 @@ fn remembered(three: &Three, by: usize, of: usize) -> Option<u64> {
 }
 
 #[test]
-fn a_server_on_an_older_copy_of_its_folder_does_not_serve() {
+fn server_on_an_older_copy_of_its_directory_does_not_serve() {
     let three = Three::generate();
     let mut nodes: Vec<Running> = (1..=3).map(|number| three.start(number)).collect();
     for (node, endpoint) in nodes.iter_mut().zip(&three.endpoints) {
         node.wait_until_healthy(endpoint);
     }
     assert!(nodes.remove(2).stop_by(Signal::TERM).success());
-    let (folder, copy) = (three.path("node-3".to_owned()), three.path("copy".to_owned()));
-    let copied = Command::new("cp").arg("-a").arg(&folder).arg(&copy).status();
+    let (dir, copy) = (three.path("node-3".to_owned()), three.path("copy".to_owned()));
+    let copied = Command::new("cp").arg("-a").arg(&dir).arg(&copy).status();
     assert!(copied.unwrap().success());
 
     nodes.push(three.start(3));
@@ -313,25 +321,27 @@ fn a_server_on_an_older_copy_of_its_folder_does_not_serve() {
     for name in ["one", "two", "three", "four"] {
         ok(&["key", "create", name, "--config", &three.config(3)]);
     }
-    // The copy will begin at the same number.
-    let began = three.status(3)["storage"]["commit_counter"].as_u64().unwrap();
-    nodes[0].wait_until("the others know that it is further", || {
-        [1, 2].iter().all(|by| remembered(&three, *by, 3) > Some(began))
+    // The copy will start at the same commit position.
+    let opened_at = three.status(3)["storage"]["commit_counter"].as_u64().unwrap();
+    nodes[0].wait_until("the peers have persisted a later position", || {
+        [1, 2]
+            .iter()
+            .all(|by| persisted_position(&three, *by, 3) > Some(opened_at))
     });
     nodes.remove(2).kill();
-    fs::remove_dir_all(&folder).unwrap();
-    fs::rename(&copy, &folder).unwrap();
+    fs::remove_dir_all(&dir).unwrap();
+    fs::rename(&copy, &dir).unwrap();
     nodes.push(three.start(3));
     let refused = || health(&three.endpoints[2]).is_some_and(|(code, why)| code == 503 && why.contains("older copy"));
-    nodes[2].wait_until("it says that it does not serve", refused);
+    nodes[2].wait_until("it reports an older copy", refused);
     assert!(
         nodes[2].log().contains("as a new node with an empty data directory"),
         "{}",
         nodes[2].log()
     );
-    let said = three.status(3);
-    assert_eq!(said["health"]["state"], "unwell", "{said}");
-    nodes[0].wait_until("others say what to do about it", || {
+    let reported = three.status(3);
+    assert_eq!(reported["health"]["state"], "unwell", "{reported}");
+    nodes[0].wait_until("the peers suggest a replacement", || {
         let shown = status(&["--config", &three.config(1)]);
         shown.contains("is an outdated copy") && shown.contains("trellis node replace")
     });
@@ -343,7 +353,7 @@ fn a_server_on_an_older_copy_of_its_folder_does_not_serve() {
 }
 
 #[test]
-fn mistakes_in_configurations_are_named() {
+fn configuration_mistakes_are_reported() {
     let three = Three::generate();
     let (config, check) = (
         three.config(1),
@@ -392,7 +402,7 @@ fn mistakes_in_configurations_are_named() {
 }
 
 #[test]
-fn the_cluster_secret_comes_from_one_place() {
+fn cluster_secret_must_have_exactly_one_source() {
     let three = Three::generate();
     let check = |secret: &str| {
         let mut command = trellis(&["config", "check", &three.config(1)]);
@@ -426,7 +436,7 @@ fn the_log_can_be_json() {
 fn a_layout_cannot_be_changed_in_place_once_another_node_has_joined() {
     let three = Three::generate();
     let (mut node, other) = (three.start(1), three.start(2));
-    node.wait_until("it knows the other", || remembered(&three, 1, 2).is_some());
+    node.wait_until("it knows the other", || persisted_position(&three, 1, 2).is_some());
     node.kill();
     other.kill();
     let config = three.config(1);

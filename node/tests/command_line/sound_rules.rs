@@ -1,14 +1,14 @@
-//! No broken rule is in the program.
+//! Checks that the binary contains no mutant of the protocols.
 //!
-//! The rules of the protocols take the guards to leave out as a type parameter, and the names of a program's functions
-//! tell with which types they were made. (`trellis-model`, which runs the broken ones, has hundreds of `Without`.)
+//! The protocol rules take their disabled guards as a type parameter, so the symbol names in a binary reveal which
+//! variants were instantiated. (`trellis-model`, which runs the mutants, has hundreds of symbols with `Without`.)
 
 use std::collections::BTreeSet;
 
-/// How the name of a function shows the node's rules.
+/// The type of the node's rules, as it appears in mangled symbol names.
 const NODE_RULES: &str = "seeded..NodeRules";
 
-/// The names that the specification gives to guards left out.
+/// The names of the guards that `spec` can disable.
 fn flaws() -> BTreeSet<&'static str> {
     let source = include_str!("../../../spec/src/flaw.rs");
     let variants = source.split("flaws! {\n").nth(1).unwrap().split('}').next().unwrap();
@@ -22,38 +22,38 @@ fn flaws() -> BTreeSet<&'static str> {
 }
 
 #[test]
-fn the_program_runs_sound_rules_and_no_others() {
-    let program = std::fs::read(env!("CARGO_BIN_EXE_trellis")).unwrap();
-    let program = String::from_utf8_lossy(&program);
+fn binary_contains_no_mutants_or_seeded_bugs() {
+    let binary = std::fs::read(env!("CARGO_BIN_EXE_trellis")).unwrap();
+    let binary = String::from_utf8_lossy(&binary);
     assert!(
-        program.contains(if cfg!(debug_assertions) {
+        binary.contains(if cfg!(debug_assertions) {
             NODE_RULES
         } else {
             "flaw..Sound"
         }),
-        "the names of functions are stripped: this test sees nothing"
+        "the binary has no symbols, so this test cannot check it"
     );
-    // What only builds for tests of the tests have: seeded bugs, and a clock that is told to be wrong.
+    // Only builds that validate the test suite may contain seeded bugs and clock skew.
     let variables = ["TRELLIS_SEEDED_BUG", "TRELLIS_CLOCK_SKEW_MS", "promises-forgotten"];
     // The linker omits `seeded::select`, because nothing in the binary calls it.
     for name in ["trellis_model", "rules..Without", "6seeded6select17h"]
         .into_iter()
         .chain(variables)
     {
-        assert!(!program.contains(name), "{name} is in the program");
+        assert!(!binary.contains(name), "{name} is in the binary");
     }
     let flaws = flaws();
     assert!(flaws.len() >= 25, "{flaws:?}");
-    let found: Vec<&str> = flaws.into_iter().filter(|flaw| program.contains(flaw)).collect();
+    let found: Vec<&str> = flaws.into_iter().filter(|flaw| binary.contains(flaw)).collect();
     assert_eq!(found, Vec::<&str>::new());
 }
 
-/// Guards of replicas as a whole, of which the specification has no function of its own: the model leaves them out where it
-/// puts the rules together, as the node's driver does.
-const OF_THE_DRIVER: [(&str, &str); 4] = [
+/// Guards that have no function in `spec`, because they concern how a replica combines the rules. The model and the
+/// node's driver each implement them.
+const DRIVER_GUARDS: [(&str, &str); 4] = [
     (
         "PullDoesNotWedge",
-        "a replica adopts the view of the node that pulls before it answers",
+        "a replica adopts the view of the node that pulls before it responds",
     ),
     ("FloorTakenForReport", "a replica reports the rows that it has on disk"),
     (
@@ -69,21 +69,22 @@ const OF_THE_DRIVER: [(&str, &str); 4] = [
 #[test]
 fn the_node_runs_the_guards_that_the_model_checks() {
     let spec = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../spec/src");
-    let mut folders = vec![spec];
+    let mut dirs = vec![spec];
     let mut rules = String::new();
-    while let Some(folder) = folders.pop() {
-        for entry in std::fs::read_dir(folder).unwrap() {
+    while let Some(dir) = dirs.pop() {
+        for entry in std::fs::read_dir(dir).unwrap() {
             let path = entry.unwrap().path();
             if path.is_dir() {
-                folders.push(path);
+                dirs.push(path);
             } else if !path.ends_with("flaw.rs") {
                 rules.push_str(&std::fs::read_to_string(path).unwrap());
             }
         }
     }
-    let asked = |flaw: &str| rules.contains(&format!("Flaw::{flaw})")) || rules.contains(&format!("=> Flaw::{flaw},"));
-    let elsewhere: Vec<&str> = flaws().into_iter().filter(|flaw| !asked(flaw)).collect();
-    let listed = OF_THE_DRIVER.map(|(flaw, _)| flaw);
+    let is_in_spec =
+        |flaw: &str| rules.contains(&format!("Flaw::{flaw})")) || rules.contains(&format!("=> Flaw::{flaw},"));
+    let elsewhere: Vec<&str> = flaws().into_iter().filter(|flaw| !is_in_spec(flaw)).collect();
+    let listed = DRIVER_GUARDS.map(|(flaw, _)| flaw);
     assert_eq!(
         BTreeSet::from_iter(elsewhere),
         BTreeSet::from(listed),

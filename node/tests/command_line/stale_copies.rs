@@ -9,7 +9,7 @@ use super::support::{Running, fails, health, ok, status, text};
 use super::three::Three;
 
 /// The commit position of node 3 that another node has persisted.
-fn remembered(three: &Three, by: usize) -> Option<u64> {
+fn persisted_position(three: &Three, by: usize) -> Option<u64> {
     let id = three.id(3);
     let peers = fs::read_to_string(three.path(format!("node-{by}/peers"))).ok()?;
     let line = peers.lines().find(|line| line.starts_with(&id[..64]))?;
@@ -47,11 +47,11 @@ fn restored_node_stops_when_a_peer_with_newer_state_returns_and_stays_stopped() 
     create_key(3, "acknowledged");
     let opened_at = opened_at(&three);
     first.wait_until("node 1 has persisted the position", || {
-        remembered(&three, 1) > opened_at
+        persisted_position(&three, 1) > opened_at
     });
     assert!(first.stop_by(Signal::TERM).success());
     third.kill();
-    let newest = remembered(&three, 1);
+    let newest = persisted_position(&three, 1);
     fs::remove_dir_all(&data).unwrap();
     fs::rename(&snapshot, &data).unwrap();
 
@@ -62,7 +62,7 @@ fn restored_node_stops_when_a_peer_with_newer_state_returns_and_stays_stopped() 
     third.wait_until("the log is longer than the lost one", || {
         number += 1;
         create_key(3, &format!("meanwhile-{number}"));
-        remembered(&three, 2) > newest
+        persisted_position(&three, 2) > newest
     });
     third.kill();
     let mut third = start_healthy(&three, 3);

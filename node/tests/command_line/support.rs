@@ -1,4 +1,4 @@
-//! The real program in processes of its own, for tests of its command line.
+//! Helpers that run the `trellis` binary in separate processes.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -11,11 +11,11 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-/// How long anything may take on a busy machine.
-const LIMIT: Duration = Duration::from_secs(60);
-const POLL: Duration = Duration::from_millis(20);
+/// The timeout of every wait. It allows for a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The program, without what the surroundings of the test may have set.
+/// A command for the binary, without the configuration variables that the test may have inherited.
 pub(crate) fn trellis(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_trellis"));
     let inherited = std::env::vars_os().map(|(name, _)| name.to_string_lossy().into_owned());
@@ -27,14 +27,14 @@ pub(crate) fn trellis(arguments: &[&str]) -> Command {
     command
 }
 
-/// Runs a command that must work, and returns what it printed.
+/// Runs a command that must succeed, and returns its output.
 pub(crate) fn ok(arguments: &[&str]) -> String {
     let output = trellis(arguments).output().unwrap();
     assert!(output.status.success(), "{arguments:?}: {}", errors(&output));
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// What `trellis status` shows, well or not.
+/// The output of `trellis status`, whatever its verdict.
 pub(crate) fn status(arguments: &[&str]) -> String {
     let output = trellis(&[&["status"], arguments].concat()).output().unwrap();
     let code = output.status.code();
@@ -46,12 +46,12 @@ pub(crate) fn status(arguments: &[&str]) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// Runs a command that must work, and returns the JSON it printed.
+/// Runs a command that must succeed, and parses its output as JSON.
 pub(crate) fn json(arguments: &[&str]) -> Value {
     serde_json::from_str(&ok(arguments)).unwrap()
 }
 
-/// Runs a command that must end with this code, and returns its error.
+/// Runs a command that must exit with this code, and returns its error output.
 pub(crate) fn fails(code: i32, arguments: &[&str]) -> String {
     let output = trellis(arguments).output().unwrap();
     let text = errors(&output);
@@ -71,12 +71,12 @@ pub(crate) struct Running {
 }
 
 impl Running {
-    /// Starts the program; what it says goes to `log`.
+    /// Starts the binary, and appends its output to `log`.
     pub(crate) fn start(arguments: &[&str], log: &Path) -> Self {
         Running::spawn(&mut trellis(arguments), log)
     }
 
-    /// The same with a command that becomes the program.
+    /// Like [`Running::start`], for any command that executes the binary.
     pub(crate) fn spawn(command: &mut Command, log: &Path) -> Self {
         let file = File::options().create(true).append(true).open(log).unwrap();
         let child = command
@@ -89,9 +89,9 @@ impl Running {
         Running { child, log }
     }
 
-    /// `trellis dev` on ports that are free; returns when it serves.
+    /// Starts `trellis dev` on free ports, and waits until all its nodes are healthy.
     pub(crate) fn dev(data: &Path, more: &[&str]) -> Self {
-        // What an earlier start wrote must not be taken for this one's.
+        // The file from an earlier start must not be mistaken for the new one.
         let endpoints = data.join("endpoints.txt");
         let _ = std::fs::remove_file(&endpoints);
         let mut arguments = vec!["dev", "--s3", "127.0.0.1:0", "--data", text(data)];
@@ -105,25 +105,28 @@ impl Running {
         running
     }
 
-    /// Waits until `/health` says 200.
+    /// Waits until `/health` returns 200.
     pub(crate) fn wait_until_healthy(&mut self, endpoint: &str) {
         self.wait_until("the node is healthy", || {
             health(endpoint).is_some_and(|(code, _)| code == 200)
         });
     }
 
-    /// Waits for something that the process is to bring about.
+    /// Polls a condition. Panics if the process exits or the timeout expires first.
     pub(crate) fn wait_until(&mut self, what: &str, mut reached: impl FnMut() -> bool) {
-        for _ in 0..LIMIT.as_millis() / POLL.as_millis() {
+        for _ in 0..TIMEOUT.as_millis() / POLL_INTERVAL.as_millis() {
             if reached() {
                 return;
             }
             if let Some(status) = self.child.try_wait().unwrap() {
-                panic!("waiting until {what}, the process ended with {status}:\n{}", self.log());
+                panic!(
+                    "waiting until {what}, the process exited with {status}:\n{}",
+                    self.log()
+                );
             }
-            sleep(POLL);
+            sleep(POLL_INTERVAL);
         }
-        panic!("{what}: not within {LIMIT:?}:\n{}", self.log());
+        panic!("{what}: not within {TIMEOUT:?}:\n{}", self.log());
     }
 
     /// The process ID.
@@ -131,25 +134,25 @@ impl Running {
         Pid::from_child(&self.child)
     }
 
-    /// `kill -9`.
+    /// Kills the process with SIGKILL.
     pub(crate) fn kill(mut self) {
         self.child.kill().unwrap();
         self.child.wait().unwrap();
     }
 
-    /// Sends a signal and waits for the end.
+    /// Sends a signal and waits for the process to exit.
     pub(crate) fn stop_by(mut self, signal: Signal) -> ExitStatus {
         kill_process(self.id(), signal).unwrap();
-        for _ in 0..LIMIT.as_millis() / POLL.as_millis() {
+        for _ in 0..TIMEOUT.as_millis() / POLL_INTERVAL.as_millis() {
             if let Some(status) = self.child.try_wait().unwrap() {
                 return status;
             }
-            sleep(POLL);
+            sleep(POLL_INTERVAL);
         }
-        panic!("it does not stop:\n{}", self.log());
+        panic!("the process did not exit:\n{}", self.log());
     }
 
-    /// What it said.
+    /// The output of the process so far.
     pub(crate) fn log(&self) -> String {
         std::fs::read_to_string(&self.log).unwrap_or_default()
     }
@@ -157,18 +160,18 @@ impl Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// What `/health` says at an endpoint such as `http://127.0.0.1:3900`, if anything.
+/// The status and body of `/health` at an endpoint such as `http://127.0.0.1:3900`, if it responds.
 pub(crate) fn health(endpoint: &str) -> Option<(u16, String)> {
     get(endpoint, "/health")
 }
 
-/// What is answered to a request without a signature, if anything.
+/// Sends an unsigned GET request, and returns the status and body if there is a response.
 pub(crate) fn get(endpoint: &str, path: &str) -> Option<(u16, String)> {
     let address = endpoint.strip_prefix("http://")?.parse().ok()?;
     let mut stream = TcpStream::connect_timeout(&address, Duration::from_secs(1)).ok()?;
@@ -176,10 +179,10 @@ pub(crate) fn get(endpoint: &str, path: &str) -> Option<(u16, String)> {
     stream
         .write_all(format!("GET {path} HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n").as_bytes())
         .ok()?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).ok()?;
-    let code = answer.split(' ').nth(1)?.parse().ok()?;
-    let body = answer.split_once("\r\n\r\n")?.1.to_owned();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).ok()?;
+    let code = response.split(' ').nth(1)?.parse().ok()?;
+    let body = response.split_once("\r\n\r\n")?.1.to_owned();
     Some((code, body))
 }
 
@@ -188,7 +191,7 @@ pub(crate) fn free_ports(count: u16) -> u16 {
     trellis_node::testing::ports::reserve(count).unwrap()
 }
 
-/// A path in an argument.
+/// Converts a path to a command-line argument.
 pub(crate) fn text(path: &Path) -> &str {
     path.to_str().unwrap()
 }

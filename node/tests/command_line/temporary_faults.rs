@@ -24,18 +24,18 @@ impl Server {
     fn start(home: &Path, settings: &str, wrapper: &[&str]) -> Self {
         let port = free_ports(3);
         let (s3, metrics) = (format!("127.0.0.1:{port}"), format!("127.0.0.1:{}", port + 2));
-        let folder = home.join("cluster");
+        let dir = home.join("cluster");
         ok(&[
             "config",
             "generate",
             "--nodes",
             "1",
             "--folder",
-            text(&folder),
+            text(&dir),
             "--s3",
             &s3,
         ]);
-        let config = text(&folder.join("node-1.toml")).to_owned();
+        let config = text(&dir.join("node-1.toml")).to_owned();
         fs::write(&config, fs::read_to_string(&config).unwrap() + "\n" + settings).unwrap();
         let mut command = trellis(&[]);
         if let [program, arguments @ ..] = wrapper {

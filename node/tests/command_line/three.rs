@@ -7,13 +7,13 @@ use serde_json::Value;
 use super::support::{Running, free_ports, json, ok, text};
 
 pub(crate) struct Three {
-    pub(crate) folder: tempfile::TempDir,
+    pub(crate) dir: tempfile::TempDir,
     pub(crate) endpoints: Vec<String>,
 }
 
 impl Three {
     pub(crate) fn generate() -> Self {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let s3 = format!("127.0.0.1:{}", free_ports(6));
         let generated = json(&[
             "config",
@@ -22,18 +22,18 @@ impl Three {
             "--nodes",
             "3",
             "--folder",
-            text(folder.path()),
+            text(dir.path()),
             "--s3",
             &s3,
         ]);
-        let endpoints = fs::read_to_string(folder.path().join("endpoints.txt")).unwrap();
+        let endpoints = fs::read_to_string(dir.path().join("endpoints.txt")).unwrap();
         let endpoints: Vec<String> = endpoints.lines().map(str::to_owned).collect();
         assert_eq!(generated["endpoints"], serde_json::json!(endpoints));
-        Three { folder, endpoints }
+        Three { dir, endpoints }
     }
 
     pub(crate) fn path(&self, name: String) -> std::path::PathBuf {
-        self.folder.path().join(name)
+        self.dir.path().join(name)
     }
 
     pub(crate) fn config(&self, number: usize) -> String {

@@ -8,7 +8,7 @@ use std::path::Path;
 use ring::hmac;
 use serde_json::{Value, json};
 
-use super::support::{Running, fails, free_ports, json as said, ok, status, text};
+use super::support::{Running, fails, free_ports, json as run_json, ok, status, text};
 
 /// Sends a PUT request with a version 2 presigned URL.
 fn put(home: &Path, key: &Value, resource: &str, body: &str) {
@@ -38,7 +38,7 @@ fn operator_lists_and_drops_undeliverable_events() {
     let webhook = format!("audit=http://user:password@127.0.0.1:{}/", free_ports(1));
     let mut running = Running::dev(home.path(), &["--admin", "off", "--webhook", &webhook]);
     assert!(ok(&["webhook", "list", "--data", data]).contains("idle"));
-    let key = said(&["key", "create", "app", "--json", "--data", data]);
+    let key = run_json(&["key", "create", "app", "--json", "--data", data]);
     ok(&["bucket", "create", "photos", "--owner", "app", "--data", data]);
     let rules = "<NotificationConfiguration><QueueConfiguration><Queue>arn:minio:sqs::audit:webhook</Queue>\
                  <Event>s3:ObjectCreated:*</Event></QueueConfiguration></NotificationConfiguration>";
@@ -74,17 +74,17 @@ fn operator_lists_and_drops_undeliverable_events() {
 
     let listed = ok(&["webhook", "events", "audit", "photos", "--data", data]);
     assert!(listed.contains(r#"s3:ObjectCreated:Put  "a\u{1b}b""#), "{listed}");
-    let events = said(&["webhook", "events", "audit", "photos", "--json", "--data", data]);
+    let events = run_json(&["webhook", "events", "audit", "photos", "--json", "--data", data]);
     let drop = ["webhook", "drop", "audit", "photos", "--data", data];
     let one = [&drop[..], &["--event", events[0]["id"].as_str().unwrap()]].concat();
     assert!(fails(2, &drop).contains("--all"));
     assert!(ok(&one).contains("dropped 1 event"));
     assert!(fails(1, &one).contains("is not queued"));
     assert_eq!(
-        said(&[&drop[..], &["--all", "--json"]].concat()),
+        run_json(&[&drop[..], &["--all", "--json"]].concat()),
         json!({ "dropped": 2 })
     );
-    let queues = said(&["webhook", "list", "--json", "--data", data]);
+    let queues = run_json(&["webhook", "list", "--json", "--data", data]);
     assert_eq!(queues, json!([{ "name": "audit", "buckets": [] }]));
     let unknown = fails(1, &["webhook", "events", "typo", "photos", "--data", data]);
     assert!(unknown.contains("no webhook named \"typo\""), "{unknown}");

@@ -1,4 +1,4 @@
-//! One cell of the table: so many clients do one thing for so long.
+//! One cell of a benchmark table: a number of clients repeat one operation for a fixed time.
 
 use std::fmt;
 use std::time::Duration;
@@ -7,81 +7,83 @@ use bytes::{Bytes, BytesMut};
 use hyper::{Method, StatusCode};
 use tokio::task::JoinSet;
 
-use super::system::{ANSWER_TIMEOUT, System, SystemError};
-use super::times::Times;
+use super::system::{RESPONSE_TIMEOUT, System, SystemError};
+use super::times::Latencies;
 use crate::clock::Clock;
 use crate::s3client::{Connection, Request};
 
-/// Keys that each client writes over, again and again.
+/// The number of keys that each client overwrites in rotation.
 const KEYS_PER_CLIENT: u64 = 8;
-/// Objects of one size that are there to be read have so many bytes together, if that is neither too few nor too many.
+/// The total size of the objects of one size that are prepared for reading. Their number is limited to between 4 and
+/// 256.
 const READ_BYTES: u64 = 128 << 20;
-/// No two pieces of this length that are written are alike, and none can be compressed: a store that does gains nothing.
-const PIECE_BYTES: usize = 4096;
-/// What is read of a large object at once.
-const PART_BYTES: usize = 4096;
-/// Objects that are there to be listed.
+/// Every chunk of this size that is written is unique and incompressible, so deduplication and compression gain
+/// nothing.
+const CHUNK_BYTES: usize = 4096;
+/// The size of a range read.
+const RANGE_BYTES: usize = 4096;
+/// The number of objects that are prepared for listing.
 const LISTED: u64 = 10_000;
 const PAGE_KEYS: &str = "1000";
 const FILLING_CLIENTS: u64 = 32;
 const PUT_TRIES: u32 = 100;
 const PUT_PAUSE: Duration = Duration::from_millis(250);
-/// Who reads large objects while one client reads small ones.
-const LOUD_CLIENTS: u32 = 32;
-const LOUD_BYTES: usize = 8 << 20;
+/// The number of background clients that read large objects while small reads are measured.
+const BACKGROUND_CLIENTS: u32 = 32;
+const BACKGROUND_BYTES: usize = 8 << 20;
 
-/// What is measured.
+/// The operation that is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
-    /// New bytes under a key.
+    /// A PUT of new content.
     Put,
-    /// Any of the objects of this size.
+    /// A GET of a random object of the cell's size.
     Get,
-    /// 4 KiB from anywhere in such an object.
-    GetPart,
-    /// Seven GET and three PUT of ten.
+    /// A GET of a random range of 4 KiB in such an object.
+    GetRange,
+    /// 70% GET and 30% PUT.
     Mixed,
-    /// GET, while 32 other clients read objects of 8 MiB.
-    GetBesideLarge,
-    /// A page of a thousand keys.
+    /// A GET while 32 other clients read objects of 8 MiB.
+    GetUnderLoad,
+    /// A listing page of 1,000 keys.
     List,
 }
 
-/// How it is measured.
+/// The parameters of one measurement.
 #[derive(Clone, Copy, Debug)]
 pub struct Cell {
-    /// What every client does.
+    /// The operation that every client repeats.
     pub operation: Operation,
-    /// Bytes of an object.
+    /// The object size in bytes.
     pub size: usize,
-    /// Clients, each with one request at a time.
+    /// The number of clients, each with one request in flight.
     pub clients: u32,
-    /// For how long new requests are begun.
+    /// For how long new requests are started.
     pub duration: Duration,
 }
 
-/// What came out.
+/// The result of a measurement.
 #[derive(Clone, Debug)]
-pub struct Measured {
+pub struct Measurement {
     size: usize,
-    times: Times,
+    times: Latencies,
     elapsed: Duration,
-    processor_seconds: f64,
+    cpu_time_s: f64,
 }
 
 impl Cell {
-    /// Objects that have to be there, by prefix, size and number.
+    /// The objects that must exist beforehand, as prefix, size and count.
     fn needs(self) -> Vec<(String, usize, u64)> {
         let objects = |size: usize| (format!("{size}"), size, objects_of(size));
         match self.operation {
             Operation::Put => Vec::new(),
-            Operation::Get | Operation::GetPart | Operation::Mixed => vec![objects(self.size)],
-            Operation::GetBesideLarge => vec![objects(self.size), objects(LOUD_BYTES)],
+            Operation::Get | Operation::GetRange | Operation::Mixed => vec![objects(self.size)],
+            Operation::GetUnderLoad => vec![objects(self.size), objects(BACKGROUND_BYTES)],
             Operation::List => vec![("listed".to_owned(), self.size, LISTED)],
         }
     }
 
-    /// Writes what these cells read.
+    /// Writes the objects that these cells read.
     pub async fn prepare(cells: &[Cell], system: &System) -> Result<(), SystemError> {
         let mut needs: Vec<_> = cells.iter().flat_map(|cell| cell.needs()).collect();
         needs.sort();
@@ -93,28 +95,28 @@ impl Cell {
     }
 
     /// Measures one system.
-    pub async fn measure(self, system: &System) -> Result<Measured, SystemError> {
+    pub async fn measure(self, system: &System) -> Result<Measurement, SystemError> {
         self.warm_up(system).await;
-        let (clock, used) = (Clock::start(), system.processor_seconds()?);
+        let (clock, used) = (Clock::start(), system.cpu_time_s()?);
         let times = match self.operation {
-            Operation::GetBesideLarge => self.beside_large(system).await?,
-            Operation::Put | Operation::Get | Operation::GetPart | Operation::Mixed | Operation::List => {
-                Times::of_all(self.spawn(system).join_all().await)
+            Operation::GetUnderLoad => self.measure_under_load(system).await?,
+            Operation::Put | Operation::Get | Operation::GetRange | Operation::Mixed | Operation::List => {
+                Latencies::of_all(self.spawn(system).join_all().await)
             }
         };
-        Ok(Measured {
+        Ok(Measurement {
             size: match self.operation {
-                Operation::GetPart => PART_BYTES,
+                Operation::GetRange => RANGE_BYTES,
                 Operation::List => 0,
-                Operation::Put | Operation::Get | Operation::Mixed | Operation::GetBesideLarge => self.size,
+                Operation::Put | Operation::Get | Operation::Mixed | Operation::GetUnderLoad => self.size,
             },
             times,
             elapsed: clock.elapsed(),
-            processor_seconds: system.processor_seconds()? - used,
+            cpu_time_s: system.cpu_time_s()? - used,
         })
     }
 
-    /// Each store begins with what it is to read in the page cache, and with no writes of the store before it under way.
+    /// Flushes the previous store's writes, and loads the objects that will be read into the page cache.
     async fn warm_up(self, system: &System) {
         rustix::fs::sync();
         for (prefix, _, count) in self.needs().into_iter().filter(|_| self.operation != Operation::List) {
@@ -127,7 +129,7 @@ impl Cell {
         }
     }
 
-    fn spawn(self, system: &System) -> JoinSet<Times> {
+    fn spawn(self, system: &System) -> JoinSet<Latencies> {
         let mut clients = JoinSet::new();
         for client in 0..self.clients {
             clients.spawn(work(system.clone(), client, self));
@@ -135,16 +137,17 @@ impl Cell {
         clients
     }
 
-    /// The quiet clients have a thread of their own, so that they wait for the store and not for the loud ones.
-    async fn beside_large(self, system: &System) -> Result<Times, SystemError> {
-        let loud = Cell {
+    /// The measured clients run on a dedicated thread, so that they wait for the store and not for the background
+    /// clients.
+    async fn measure_under_load(self, system: &System) -> Result<Latencies, SystemError> {
+        let background = Cell {
             operation: Operation::Get,
-            size: LOUD_BYTES,
-            clients: LOUD_CLIENTS,
+            size: BACKGROUND_BYTES,
+            clients: BACKGROUND_CLIENTS,
             ..self
         };
-        let loud = loud.spawn(system);
-        let quiet = Cell {
+        let background = background.spawn(system);
+        let foreground = Cell {
             operation: Operation::Get,
             ..self
         };
@@ -152,16 +155,16 @@ impl Cell {
             system.clone(),
             tokio::runtime::Builder::new_current_thread().enable_all().build()?,
         );
-        let quiet = move || runtime.block_on(async { quiet.spawn(&system).join_all().await });
-        let times = tokio::task::spawn_blocking(quiet)
+        let foreground = move || runtime.block_on(async { foreground.spawn(&system).join_all().await });
+        let times = tokio::task::spawn_blocking(foreground)
             .await
             .map_err(std::io::Error::other)?;
-        loud.join_all().await;
-        Ok(Times::of_all(times))
+        background.join_all().await;
+        Ok(Latencies::of_all(times))
     }
 }
 
-/// Stores so many objects of this size, numbered below a prefix.
+/// Stores `count` objects of this size, with numbered keys under `prefix`.
 pub(super) async fn fill(system: &System, prefix: &str, size: usize, count: u64) -> Result<(), SystemError> {
     let clients = FILLING_CLIENTS.min(count);
     let mut filling = JoinSet::new();
@@ -170,7 +173,7 @@ pub(super) async fn fill(system: &System, prefix: &str, size: usize, count: u64)
         filling.spawn(async move {
             let mut failed = 0;
             for number in (first..count).step_by(clients as usize) {
-                failed += u64::from(!client.put_patiently(&format!("{prefix}/{number}")).await);
+                failed += u64::from(!client.put_with_retries(&format!("{prefix}/{number}")).await);
             }
             failed
         });
@@ -183,8 +186,8 @@ pub(super) async fn fill(system: &System, prefix: &str, size: usize, count: u64)
     Ok(())
 }
 
-/// Reads an object.
-pub(super) async fn is_there(system: &System, key: &str) -> bool {
+/// Whether an object can be read.
+pub(super) async fn is_readable(system: &System, key: &str) -> bool {
     Client::new(system, 0, 0).get(key, None).await
 }
 
@@ -192,18 +195,18 @@ fn objects_of(size: usize) -> u64 {
     (READ_BYTES / size.max(1) as u64).clamp(4, 256)
 }
 
-/// One client, with one request at a time.
+/// A client with one request in flight at a time.
 struct Client {
     system: System,
     connection: Connection,
     body: Bytes,
 }
 
-async fn work(system: System, number: u32, cell: Cell) -> Times {
+async fn work(system: System, number: u32, cell: Cell) -> Latencies {
     let writes = matches!(cell.operation, Operation::Put | Operation::Mixed);
     let mut client = Client::new(&system, number, if writes { cell.size } else { 0 });
-    let (mut times, clock, mut done) = (Times::default(), Clock::start(), 0);
-    // Where the next page of a listing begins.
+    let (mut times, clock, mut done) = (Latencies::default(), Clock::start(), 0);
+    // The key after which the next listing page starts.
     let mut after = None;
     while clock.elapsed() < cell.duration {
         let object = format!("{}/{}", cell.size, fastrand::u64(..objects_of(cell.size)));
@@ -212,9 +215,9 @@ async fn work(system: System, number: u32, cell: Cell) -> Times {
         let is_done = match cell.operation {
             Operation::Put => client.put(&own).await,
             Operation::Mixed if done % 10 >= 7 => client.put(&own).await,
-            Operation::Get | Operation::Mixed | Operation::GetBesideLarge => client.get(&object, None).await,
-            Operation::GetPart => {
-                let from = fastrand::usize(..cell.size.saturating_sub(PART_BYTES).max(1));
+            Operation::Get | Operation::Mixed | Operation::GetUnderLoad => client.get(&object, None).await,
+            Operation::GetRange => {
+                let from = fastrand::usize(..cell.size.saturating_sub(RANGE_BYTES).max(1));
                 client.get(&object, Some(from)).await
             }
             Operation::List => client.list(&mut after).await,
@@ -237,17 +240,17 @@ impl Client {
     }
 
     async fn put(&mut self, key: &str) -> bool {
-        // The last request is done with it, so that it need not be copied.
+        // The previous request has released the buffer, so this does not copy it.
         let mut body = BytesMut::from(std::mem::take(&mut self.body));
-        make_new(&mut body);
+        make_unique(&mut body);
         self.body = body.freeze();
         let request = Request::new(Method::PUT, &self.system.target.bucket, key);
         let request = request.with_unsigned_body(self.body.clone());
-        self.ask(&request, StatusCode::OK).await
+        self.send(&request, StatusCode::OK).await
     }
 
-    /// A store that was started just now may refuse some requests.
-    async fn put_patiently(&mut self, key: &str) -> bool {
+    /// Retries, because a store that has just started may reject some requests.
+    async fn put_with_retries(&mut self, key: &str) -> bool {
         for _ in 0..PUT_TRIES {
             if self.put(key).await {
                 return true;
@@ -260,16 +263,16 @@ impl Client {
     async fn get(&mut self, key: &str, from: Option<usize>) -> bool {
         let request = Request::new(Method::GET, &self.system.target.bucket, key);
         match from {
-            None => self.ask(&request, StatusCode::OK).await,
+            None => self.send(&request, StatusCode::OK).await,
             Some(from) => {
-                let range = format!("bytes={from}-{}", from + PART_BYTES - 1);
+                let range = format!("bytes={from}-{}", from + RANGE_BYTES - 1);
                 let request = request.with_header("range", range);
-                self.ask(&request, StatusCode::PARTIAL_CONTENT).await
+                self.send(&request, StatusCode::PARTIAL_CONTENT).await
             }
         }
     }
 
-    /// The page that begins behind this key; afterwards it is the last one of this page, or nothing if there are no more.
+    /// Lists the page after the key `after`, and sets `after` to the last key of that page, or to `None` at the end.
     async fn list(&mut self, after: &mut Option<String>) -> bool {
         let request = Request::new(Method::GET, &self.system.target.bucket, "")
             .with_query("list-type", "2")
@@ -279,9 +282,9 @@ impl Client {
             Some(key) => request.with_query("start-after", key),
             None => request,
         };
-        let who = self.system.credentials();
-        let answer = self.connection.exchange(&request, who, ANSWER_TIMEOUT).await;
-        let Some(page) = answer.ok().filter(|reply| reply.status == StatusCode::OK) else {
+        let credentials = self.system.credentials();
+        let response = self.connection.exchange(&request, credentials, RESPONSE_TIMEOUT).await;
+        let Some(page) = response.ok().filter(|reply| reply.status == StatusCode::OK) else {
             return false;
         };
         let text = String::from_utf8_lossy(&page.body);
@@ -291,55 +294,57 @@ impl Client {
         text.contains("<Key>")
     }
 
-    async fn ask(&mut self, request: &Request, wanted: StatusCode) -> bool {
-        let who = self.system.credentials();
-        let answer = self.connection.exchange_unread(request, who, ANSWER_TIMEOUT).await;
-        answer.is_ok_and(|reply| reply.status == wanted)
+    async fn send(&mut self, request: &Request, wanted: StatusCode) -> bool {
+        let credentials = self.system.credentials();
+        let response = self
+            .connection
+            .exchange_unread(request, credentials, RESPONSE_TIMEOUT)
+            .await;
+        response.is_ok_and(|reply| reply.status == wanted)
     }
 }
 
-/// Fills a body with bytes that were not written before, at the cost of a few bytes in each piece.
-fn make_new(body: &mut [u8]) {
-    for piece in body.chunks_mut(PIECE_BYTES) {
+/// Makes a body unique by overwriting a few bytes of each chunk.
+fn make_unique(body: &mut [u8]) {
+    for chunk in body.chunks_mut(CHUNK_BYTES) {
         let stamp = fastrand::u128(..).to_le_bytes();
-        let length = piece.len().min(stamp.len());
-        piece[..length].copy_from_slice(&stamp[..length]);
+        let length = chunk.len().min(stamp.len());
+        chunk[..length].copy_from_slice(&stamp[..length]);
     }
 }
 
-impl Measured {
+impl Measurement {
     /// The round with the median rate, and the failures of all rounds.
-    pub(super) fn median(mut rounds: Vec<Measured>) -> Measured {
+    pub(super) fn median(mut rounds: Vec<Measurement>) -> Measurement {
         rounds.sort_by(|one, other| one.rate().total_cmp(&other.rate()));
         let mut median = rounds.swap_remove(rounds.len() / 2);
-        median.times.failed += rounds.iter().map(Measured::failed).sum::<u64>();
+        median.times.failed += rounds.iter().map(Measurement::failed).sum::<u64>();
         median
     }
 
-    /// Operations a second.
+    /// The throughput in operations per second.
     pub fn rate(&self) -> f64 {
         self.times.count() as f64 / self.elapsed.as_secs_f64()
     }
 
-    /// What 99 of a hundred operations did not exceed, in milliseconds.
-    pub fn late_ms(&self) -> f64 {
+    /// The 99th percentile of the latency, in milliseconds.
+    pub fn p99_ms(&self) -> f64 {
         self.times.percentile_ms(99).unwrap_or(f64::NAN)
     }
 
-    /// How many operations failed.
+    /// The number of failed operations.
     pub fn failed(&self) -> u64 {
         self.times.failed
     }
 
-    /// Processor time of the store for one operation, in milliseconds.
-    pub fn processor_ms(&self) -> f64 {
-        self.processor_seconds * 1e3 / self.times.count() as f64
+    /// The store's CPU time per operation, in milliseconds.
+    pub fn cpu_ms(&self) -> f64 {
+        self.cpu_time_s * 1e3 / self.times.count() as f64
     }
 }
 
-impl fmt::Display for Measured {
-    /// Columns: operations a second, MB a second, median and 99th percentile in milliseconds, milliseconds of processor
-    /// time an operation, failures.
+impl fmt::Display for Measurement {
+    /// The columns are operations/s, MB/s, median and p99 latency in ms, CPU ms per operation, and failures.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let failed = self.times.failed;
         let Some(median) = self.times.percentile_ms(50) else {
@@ -351,8 +356,8 @@ impl fmt::Display for Measured {
             "{rate:.*} | {:.1} | {median:.2} | {:.2} | {:.3} | {failed}",
             if rate < 10.0 { 1 } else { 0 },
             rate * self.size as f64 / 1e6,
-            self.late_ms(),
-            self.processor_ms(),
+            self.p99_ms(),
+            self.cpu_ms(),
         )
     }
 }

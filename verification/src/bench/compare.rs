@@ -1,19 +1,20 @@
-//! `trellis` beside every other store whose program is at hand: one row for each kind of load, with the ratios.
+//! Compares `trellis` with every other store whose binary is available. The table has one row per workload, with
+//! ratios.
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::cell::{Cell, Measured, Operation};
+use super::cell::{Cell, Measurement, Operation};
 use super::disk::durable_mib_per_s;
 use super::peers::{Peer, Store};
 use super::system::{System, SystemError};
-use crate::cluster::{Cluster, Fittings, Launch, Shape};
+use crate::cluster::{Cluster, Harness, Launch, Shape};
 
 const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;
 
-/// What is measured: the name of a row, what clients do, the size of objects, and how many clients.
+/// The workloads: name, operation, object size and number of clients.
 const ROWS: [(&str, Operation, usize, u32); 15] = [
     ("PUT 1 KiB", Operation::Put, KIB, 1),
     ("GET 1 KiB", Operation::Get, KIB, 1),
@@ -27,12 +28,12 @@ const ROWS: [(&str, Operation, usize, u32); 15] = [
     ("PUT 64 MiB", Operation::Put, 64 * MIB, 4),
     ("GET 64 MiB", Operation::Get, 64 * MIB, 4),
     ("GET 64 MiB", Operation::Get, 64 * MIB, 32),
-    ("GET 4 KiB of 64 MiB", Operation::GetPart, 64 * MIB, 16),
-    ("GET 1 KiB beside 32 × 8 MiB", Operation::GetBesideLarge, KIB, 1),
+    ("GET 4 KiB of 64 MiB", Operation::GetRange, 64 * MIB, 16),
+    ("GET 1 KiB beside 32 × 8 MiB", Operation::GetUnderLoad, KIB, 1),
     ("LIST 1000 keys", Operation::List, 200, 1),
 ];
 
-/// What is measured.
+/// The options of the comparison.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Compare {
     /// The `trellis` binary to start.
@@ -65,14 +66,14 @@ pub struct Compare {
 }
 
 impl Compare {
-    /// Measures, and prints a row as soon as all stores are through with it.
-    #[expect(clippy::print_stdout, reason = "this is a program for people")]
+    /// Measures all stores, and prints each row as soon as it is complete.
+    #[expect(clippy::print_stdout, reason = "this is the command's output")]
     pub async fn run(&self) -> Result<(), Box<dyn Error>> {
         let temporary = tempfile::tempdir()?;
         let folder = std::path::absolute(self.folder.as_deref().unwrap_or(temporary.path()))?;
         let stores: Vec<(Store, PathBuf)> = Store::ALL
             .into_iter()
-            .filter_map(|store| Some((store, self.program(store)?)))
+            .filter_map(|store| Some((store, self.binary(store)?)))
             .collect();
         println!("Each cell shows operations per second (p99 latency in ms, CPU ms per operation).\n");
         let names: String = stores
@@ -93,7 +94,7 @@ impl Compare {
         Ok(())
     }
 
-    #[expect(clippy::print_stdout, reason = "this is a program for people")]
+    #[expect(clippy::print_stdout, reason = "this is the command's output")]
     async fn rows(&self, stores: &[(Store, PathBuf)], folder: &Path, nodes: u16) -> Result<(), Box<dyn Error>> {
         let cells: Vec<(&str, Cell)> = ROWS
             .into_iter()
@@ -114,11 +115,11 @@ impl Compare {
         let cluster = Cluster::start(&self.launch(folder.join("trellis"), nodes)?).await?;
         let trellis = System::started("trellis", &cluster);
         trellis.create_bucket().await?;
-        // In the order of the columns; nothing for a store that does not run with so many nodes.
+        // In column order. `None` for a store that is not measured with this number of nodes.
         let mut peers: Vec<Option<Peer>> = Vec::new();
-        for (store, program) in stores {
+        for (store, binary) in stores {
             peers.push(match store.runs_with(nodes) {
-                true => Some(store.start(program, &folder.join(store.name()), nodes).await?),
+                true => Some(store.start(binary, &folder.join(store.name()), nodes).await?),
                 false => None,
             });
         }
@@ -143,24 +144,25 @@ impl Compare {
         Ok(())
     }
 
-    /// One result for each system. They take turns, so that a slow spell of the machine does not fall on one alone.
-    async fn medians(&self, cell: Cell, systems: &[&System]) -> Result<Vec<Measured>, SystemError> {
+    /// The median round of each system. The systems take turns, so that a slow period of the machine affects all of
+    /// them.
+    async fn medians(&self, cell: Cell, systems: &[&System]) -> Result<Vec<Measurement>, SystemError> {
         let mut all = vec![Vec::new(); systems.len()];
         for _ in 0..self.rounds {
             for (system, rounds) in systems.iter().zip(&mut all) {
                 rounds.push(cell.measure(system).await?);
             }
         }
-        Ok(all.into_iter().map(Measured::median).collect())
+        Ok(all.into_iter().map(Measurement::median).collect())
     }
 
-    fn program(&self, store: Store) -> Option<PathBuf> {
+    fn binary(&self, store: Store) -> Option<PathBuf> {
         let named = match store {
             Store::Garage => &self.garage,
             Store::Minio => &self.minio,
             Store::SeaweedFs => &self.seaweedfs,
         };
-        named.clone().or_else(|| store.program())
+        named.clone().or_else(|| store.binary())
     }
 
     fn launch(&self, folder: PathBuf, nodes: u16) -> std::io::Result<Launch> {
@@ -171,18 +173,18 @@ impl Compare {
             nodes,
             shape: if nodes == 1 { Shape::Dev } else { Shape::Servers },
             trace: None,
-            fittings: Fittings::default(),
+            harness: Harness::default(),
         })
     }
 }
 
-fn shown(measured: &Measured) -> String {
+fn shown(measured: &Measurement) -> String {
     let rate = measured.rate();
     let digits = if rate < 100.0 { 1 } else { 0 };
     let failed = match measured.failed() {
         0 => String::new(),
         failed => format!(", {failed} failed"),
     };
-    let (late, processor) = (measured.late_ms(), measured.processor_ms());
-    format!("{rate:.digits$} ({late:.1}, {processor:.2}{failed})")
+    let (p99, cpu) = (measured.p99_ms(), measured.cpu_ms());
+    format!("{rate:.digits$} ({p99:.1}, {cpu:.2}{failed})")
 }

@@ -1,4 +1,4 @@
-//! What the disk takes without any store: the limit of large uploads.
+//! Measures the raw write throughput of the disk, which is the upper bound for large uploads.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -15,10 +15,11 @@ const WRITERS: usize = 16;
 const MIB: usize = 1 << 20;
 const HUGE_PAGE_BYTES: usize = 2 * MIB;
 
-/// MiB a second that become durable as files of so many MiB: written past the page cache, synced, renamed, and their folder synced.
+/// The durable write throughput in MiB/s for files of `file_mib` MiB. Each file is written with direct I/O, synced and
+/// renamed, and then its directory is synced.
 pub(super) fn durable_mib_per_s(folder: &Path, file_mib: u32, duration: Duration) -> io::Result<f64> {
     let (scratch, mut noise) = (tempfile::tempdir_in(folder)?, MmapMut::map_anon(2 * HUGE_PAGE_BYTES)?);
-    // As a node does, where the kernel can: a disk may be much slower from scattered pages.
+    // Use huge pages if possible, as a node does, because a disk can be much slower with scattered pages.
     let _ = noise.advise(Advice::HugePage);
     fastrand::fill(&mut noise);
     let mib = &noise[noise.as_ptr().addr().wrapping_neg() % HUGE_PAGE_BYTES..][..MIB];
@@ -28,7 +29,7 @@ pub(super) fn durable_mib_per_s(folder: &Path, file_mib: u32, duration: Duration
         let (own, mut written) = (tempfile::tempdir_in(&scratch)?.keep(), 0);
         while clock.elapsed() < duration {
             let mut file = File::create(own.join("new"))?;
-            // Where the file system cannot, stores go through the page cache too.
+            // If the file system does not support direct I/O, stores use the page cache too.
             let _ = fcntl_setfl(&file, OFlags::DIRECT);
             (0..file_mib).try_for_each(|_| file.write_all(mib))?;
             file.sync_data()?;

@@ -8,8 +8,8 @@ use futures_util::future::try_join_all;
 use hyper::StatusCode;
 use trellis_s3api::store::items::{ItemKey, ItemWrite, KeyRange};
 
-use super::system::{ANSWER_TIMEOUT, BUCKET, System, processor_seconds};
-use super::times::Times;
+use super::system::{BUCKET, RESPONSE_TIMEOUT, System, cpu_time_s};
+use super::times::Latencies;
 use crate::clock::Clock;
 use crate::k2v::http;
 use crate::s3client::{Connection, Reply, Request};
@@ -38,10 +38,10 @@ pub(super) enum Operation {
 }
 
 /// The result of one round.
-pub(super) struct Measured {
+pub(super) struct Measurement {
     operation: Operation,
     pub(super) rate: f64,
-    times: Times,
+    times: Latencies,
     /// CPU seconds of all nodes and of this process.
     cpu_seconds: [f64; 2],
 }
@@ -74,24 +74,24 @@ pub(super) async fn measure(
     operation: Operation,
     clients: u32,
     duration: Duration,
-) -> Result<Measured, String> {
+) -> Result<Measurement, String> {
     let cpu_seconds = || {
         let both = system
-            .processor_seconds()
-            .and_then(|nodes| Ok([nodes, processor_seconds(&[std::process::id()])?]));
+            .cpu_time_s()
+            .and_then(|nodes| Ok([nodes, cpu_time_s(&[std::process::id()])?]));
         both.map_err(|error| format!("cannot read the CPU time of a process: {error}"))
     };
     let (before, clock) = (cpu_seconds()?, Clock::start());
     let run = async |number| {
-        let (mut client, mut times) = (Client::new(system, number), Times::default());
+        let (mut client, mut times) = (Client::new(system, number), Latencies::default());
         while clock.elapsed() < duration {
             times.add(Some(client.run(operation).await?));
         }
         Ok::<_, String>(times)
     };
-    let times = Times::of_all(try_join_all((0..clients).map(run)).await?);
+    let times = Latencies::of_all(try_join_all((0..clients).map(run)).await?);
     let (elapsed, after) = (clock.elapsed(), cpu_seconds()?);
-    Ok(Measured {
+    Ok(Measurement {
         operation,
         rate: times.count() as f64 / elapsed.as_secs_f64(),
         times,
@@ -167,7 +167,7 @@ impl<'a> Client<'a> {
     async fn send(&mut self, request: &Request, expected: StatusCode) -> Result<Reply, String> {
         let reply = self
             .connection
-            .exchange(request, self.system.credentials(), ANSWER_TIMEOUT);
+            .exchange(request, self.system.credentials(), RESPONSE_TIMEOUT);
         let problem = match reply.await {
             Ok(reply) if reply.status == expected => return Ok(reply),
             Ok(reply) => http::describe(&reply),
@@ -215,7 +215,7 @@ impl Display for Operation {
 }
 
 /// The cells for the rate, the latencies and the CPU times. Polls mostly wait, so they have only latencies.
-impl Display for Measured {
+impl Display for Measurement {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let [median, p99] = [50, 99].map(|percent| self.times.percentile_ms(percent).unwrap_or(f64::NAN));
         let [server, client] = self

@@ -4,10 +4,10 @@ use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::item_load::{self, Measured, Operation};
+use super::item_load::{self, Measurement, Operation};
 use super::peers::{Peer, start_garage_for_k2v};
 use super::system::System;
-use crate::cluster::{Cluster, Fittings, Flow, Launch, Shape, Wiring};
+use crate::cluster::{Cluster, Flow, Harness, Launch, Shape, Wiring};
 
 /// The number of nodes when the links between them are delayed.
 const DISTANT_NODES: u16 = 3;
@@ -89,9 +89,9 @@ impl CompareItems {
             nodes,
             shape: if nodes == 1 { Shape::Dev } else { Shape::Servers },
             trace: None,
-            fittings: Fittings {
+            harness: Harness {
                 links,
-                ..Fittings::default()
+                ..Harness::default()
             },
         };
         std::fs::create_dir_all(&launch.folder)?;
@@ -122,7 +122,7 @@ impl CompareItems {
         operation: Operation,
         clients: u32,
     ) -> Result<(), Box<dyn Error>> {
-        let mut results: [Vec<Measured>; 2] = Default::default();
+        let mut results: [Vec<Measurement>; 2] = Default::default();
         for _ in 0..self.rounds {
             for (system, rounds) in stores.systems.iter().zip(&mut results) {
                 rounds.push(item_load::measure(system, operation, clients, Duration::from_secs(self.seconds)).await?);

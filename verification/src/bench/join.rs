@@ -1,27 +1,28 @@
-//! Two nodes join a cluster that holds data, one after the other: the first under load, the second with no client.
+//! Measures data migration. Two nodes join a cluster that holds data: the first under load, and the second without
+//! clients.
 //!
-//! What the second one copied is then written again on the same disk, file by file with fdatasync: no move can be faster
-//! than that.
+//! The files that the second node copied are then rewritten on the same disk, one by one with fdatasync, which gives an
+//! upper bound for the speed of a migration.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::load::{Load, Written};
+use super::load::{AcknowledgedSeeds, Load};
 use super::system::{System, SystemError};
 use crate::clock::Clock;
-use crate::cluster::{Cluster, ClusterError, Fittings, Launch, Shape};
+use crate::cluster::{Cluster, ClusterError, Harness, Launch, Shape};
 use crate::workload::operator::Operator;
 
-/// Nodes that hold everything in the beginning. Each partition has as many replicas.
+/// The number of nodes that initially hold all data, which is also the replication factor.
 const FIRST_NODES: u16 = 3;
 const UNDER_LOAD: u16 = 4;
 const IDLE: u16 = 5;
-/// Everything that is measured is copied by then.
+/// The timeout for each migration.
 const MOVED_WITHIN: Duration = Duration::from_secs(3600);
 const MIB: f64 = 1_048_576.0;
 
-/// What is measured.
+/// The options of the migration benchmark.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Join {
     /// The `trellis` binary to start.
@@ -47,50 +48,50 @@ pub struct Join {
     folder: Option<PathBuf>,
 }
 
-/// Why nothing was measured, or what went wrong.
+/// Why the benchmark failed.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
-    /// The nodes do not start.
+    /// The nodes did not start.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
-    /// They serve nobody.
+    /// The nodes do not serve requests.
     #[error(transparent)]
     System(#[from] SystemError),
     /// The layout was not changed.
     #[error("the layout cannot be changed: see the nodes' logs")]
     Layout,
-    /// A transition did not end.
+    /// A migration did not finish in time.
     #[error("{0}")]
     Unsettled(String),
-    /// Objects were not stored, or are not as they were stored.
+    /// Objects could not be stored, or were read back with other content.
     #[error("{count} objects {what}")]
     Objects {
-        /// How many.
+        /// The number of objects.
         count: u64,
-        /// What they are.
+        /// The problem.
         what: &'static str,
     },
-    /// The files of a node cannot be read or written again.
+    /// The files of a node cannot be read or rewritten.
     #[error("copying the files of a node: {0}")]
     Files(#[from] io::Error),
 }
 
 impl Join {
-    /// Measures, and prints a table of what clients noticed and then how fast the second node got its share.
-    #[expect(clippy::print_stdout, reason = "this is a program for people")]
+    /// Prints the clients' latencies before and during the first join, and then the migration speed of the second.
+    #[expect(clippy::print_stdout, reason = "this is the command's output")]
     pub async fn run(&self) -> Result<(), JoinError> {
         let temporary = tempfile::tempdir()?;
         let folder = std::path::absolute(self.folder.as_deref().unwrap_or(temporary.path()))?.join("joined");
         std::fs::create_dir_all(&folder)?;
         let cluster = Cluster::start(&self.launch(&folder)).await?;
         let operator = Operator::of(&self.binary, &folder, IDLE);
-        operator.relieve(UNDER_LOAD).await.ok_or(JoinError::Layout)?;
+        operator.remove_roles_from(UNDER_LOAD).await.ok_or(JoinError::Layout)?;
         settled(&operator).await?;
 
         let system = System::started("trellis", &cluster).through_first(usize::from(FIRST_NODES));
         system.create_bucket().await?;
-        let (load, mut written) = (self.load(), Written::new());
-        none(load.prepare(&system).await, "could not be stored")?;
+        let (load, mut written) = (self.load(), AcknowledgedSeeds::new());
+        expect_none(load.prepare(&system).await, "could not be stored")?;
         println!("| operation | per s | median ms | p99 ms | max ms | failed or wrong |");
         println!("|---|---|---|---|---|---|");
         let before = tokio::time::sleep(Duration::from_secs(self.seconds));
@@ -102,7 +103,7 @@ impl Join {
             "\nall synced {:.1} s after the layout was applied",
             taken?.as_secs_f64()
         );
-        none(load.verify(&system, &written).await, "differ from the stored data")?;
+        expect_none(load.verify(&system, &written).await, "differ from the stored data")?;
         println!(
             "all {} objects and all concurrent writes match the acknowledged data",
             self.objects
@@ -110,7 +111,7 @@ impl Join {
 
         let taken = join(&operator, IDLE).await?.as_secs_f64();
         let blocks = folder.join(format!("node-{IDLE}")).join("blocks");
-        let (bytes, again) = write_again(&blocks, &folder.join("again"))?;
+        let (bytes, again) = rewrite_files(&blocks, &folder.join("again"))?;
         let (moved, copied) = (bytes as f64 / MIB / taken, bytes as f64 / MIB / again.as_secs_f64());
         println!(
             "without clients: {:.0} MiB in {taken:.1} s, {moved:.0} MiB/s; rewriting the same files, each with \
@@ -128,7 +129,7 @@ impl Join {
             nodes: IDLE,
             shape: Shape::Servers,
             trace: None,
-            fittings: Fittings::default(),
+            harness: Harness::default(),
         }
     }
 
@@ -142,31 +143,31 @@ impl Join {
     }
 }
 
-/// Gives a node a role; says how long it took until nothing moved any more.
+/// Assigns a role to a node, and returns the time until the migration has finished.
 async fn join(operator: &Operator, node: u16) -> Result<Duration, JoinError> {
     let clock = Clock::start();
-    operator.employ(node).await.ok_or(JoinError::Layout)?;
+    operator.add_role(node).await.ok_or(JoinError::Layout)?;
     settled(operator).await?;
     Ok(clock.elapsed())
 }
 
-async fn settled(operator: &Operator) -> Result<(), JoinError> {
-    match operator.settled(MOVED_WITHIN).await {
+async fn wait_until_settled(operator: &Operator) -> Result<(), JoinError> {
+    match operator.wait_until_settled(MOVED_WITHIN).await {
         Some(moving) => Err(JoinError::Unsettled(moving)),
         None => Ok(()),
     }
 }
 
-fn none(count: u64, what: &'static str) -> Result<(), JoinError> {
+fn expect_none(count: u64, what: &'static str) -> Result<(), JoinError> {
     match count {
         0 => Ok(()),
         count => Err(JoinError::Objects { count, what }),
     }
 }
 
-/// Reads every file below a folder and writes its bytes to a new one, durably, one after the other; says how many bytes
-/// that were, and how long it took.
-fn write_again(from: &Path, to: &Path) -> io::Result<(u64, Duration)> {
+/// Copies every file below `from` to `to`, one after another and with fdatasync. Returns the bytes and the elapsed
+/// time.
+fn rewrite_files(from: &Path, to: &Path) -> io::Result<(u64, Duration)> {
     std::fs::create_dir(to)?;
     let (clock, mut bytes, mut folders, mut number) = (Clock::start(), 0, vec![from.to_owned()], 0);
     while let Some(folder) = folders.pop() {

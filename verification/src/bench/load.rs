@@ -1,4 +1,4 @@
-//! Clients that read and write at the same time, and look at every byte they get.
+//! A background load of concurrent readers and writers, which verify every byte that they receive.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,36 +9,36 @@ use fastrand::Rng;
 use hyper::{Method, StatusCode};
 use tokio::task::JoinSet;
 
-use super::system::{ANSWER_TIMEOUT, System};
-use super::times::Times;
+use super::system::{RESPONSE_TIMEOUT, System};
+use super::times::Latencies;
 use crate::clock::Clock;
 use crate::s3client::{Connection, Reply, Request};
 
-/// Keys that each writer writes over, again and again.
+/// The number of keys that each writer keeps overwriting.
 const KEYS_PER_WRITER: u64 = 50;
 
-/// So many clients of each kind, with one request at a time.
+/// The parameters of the load. Each client has one request in flight.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Load {
     pub(super) readers: u32,
     pub(super) writers: u32,
-    /// Objects that are there to be read. The body of each follows from its number.
+    /// The number of objects to read. The body of each is derived from its number.
     pub(super) objects: u64,
-    /// Bytes of an object.
+    /// The object size in bytes.
     pub(super) size: usize,
 }
 
-/// What came of it.
-pub(super) struct Served {
-    reads: Times,
-    writes: Times,
+/// The latencies of one phase of the load.
+pub(super) struct LoadReport {
+    reads: Latencies,
+    writes: Latencies,
     seconds: f64,
 }
 
-/// By key, the seed of the body that was acknowledged last; nothing where a write failed, for it may be there or not.
-pub(super) type Written = BTreeMap<String, Option<u64>>;
+/// The seed of the last acknowledged body of each key. `None` if the last write failed, because its outcome is unknown.
+pub(super) type AcknowledgedSeeds = BTreeMap<String, Option<u64>>;
 
-/// One of them.
+/// One reader or writer.
 struct Client {
     system: System,
     connection: Connection,
@@ -46,14 +46,14 @@ struct Client {
 }
 
 impl Load {
-    /// Writes all objects that are to be read, each once; says how many writes failed.
+    /// Writes every object that will be read, and returns the number of failed writes.
     pub(super) async fn prepare(self, system: &System) -> u64 {
         self.each_object(system, async |client, number| client.put(&object(number), number).await)
             .await
     }
 
-    /// Reads all objects, each once, and what writers wrote; says how many were not what was acknowledged last.
-    pub(super) async fn verify(self, system: &System, written: &Written) -> u64 {
+    /// Reads every object, including those in `written`, and returns how many differ from their last acknowledged body.
+    pub(super) async fn verify(self, system: &System, written: &AcknowledgedSeeds) -> u64 {
         let wrong = self.each_object(system, async |client, number| client.get(&object(number), number).await);
         let (mut wrong, mut client) = (wrong.await, self.client(system, 0));
         for (key, seed) in written {
@@ -64,31 +64,31 @@ impl Load {
         wrong
     }
 
-    /// Lets clients work until something else is done.
+    /// Runs the clients until `done` completes.
     pub(super) async fn until<T>(
         self,
         system: &System,
-        written: &mut Written,
+        written: &mut AcknowledgedSeeds,
         done: impl Future<Output = T>,
-    ) -> (Served, T) {
-        let (clock, is_over) = (Clock::start(), Arc::new(AtomicBool::new(false)));
+    ) -> (LoadReport, T) {
+        let (clock, is_stopped) = (Clock::start(), Arc::new(AtomicBool::new(false)));
         let (mut readers, mut writers) = (JoinSet::new(), JoinSet::new());
         for number in 0..self.readers {
-            readers.spawn(read(self.client(system, number), self.objects, is_over.clone()));
+            readers.spawn(read(self.client(system, number), self.objects, is_stopped.clone()));
         }
         for number in 0..self.writers {
-            writers.spawn(write(self.client(system, number), number, is_over.clone()));
+            writers.spawn(write(self.client(system, number), number, is_stopped.clone()));
         }
         let done = done.await;
-        is_over.store(true, Ordering::Relaxed);
-        let reads = Times::of_all(readers.join_all().await);
-        let (writes, wrote): (Vec<Times>, Vec<Written>) = writers.join_all().await.into_iter().unzip();
+        is_stopped.store(true, Ordering::Relaxed);
+        let reads = Latencies::of_all(readers.join_all().await);
+        let (writes, wrote): (Vec<Latencies>, Vec<AcknowledgedSeeds>) = writers.join_all().await.into_iter().unzip();
         written.extend(wrote.into_iter().flatten());
-        let (writes, seconds) = (Times::of_all(writes), clock.elapsed().as_secs_f64());
-        (Served { reads, writes, seconds }, done)
+        let (writes, seconds) = (Latencies::of_all(writes), clock.elapsed().as_secs_f64());
+        (LoadReport { reads, writes, seconds }, done)
     }
 
-    /// All clients together do something with every object once; says how many times it failed.
+    /// Runs `work` once for every object, spread over all clients, and returns the number of failures.
     async fn each_object(self, system: &System, work: impl AsyncFn(&mut Client, u64) -> bool) -> u64 {
         let clients = self.readers + self.writers;
         let work = &work;
@@ -111,9 +111,9 @@ impl Load {
     }
 }
 
-async fn read(mut client: Client, objects: u64, is_over: Arc<AtomicBool>) -> Times {
-    let (mut times, clock) = (Times::default(), Clock::start());
-    while !is_over.load(Ordering::Relaxed) {
+async fn read(mut client: Client, objects: u64, is_stopped: Arc<AtomicBool>) -> Latencies {
+    let (mut times, clock) = (Latencies::default(), Clock::start());
+    while !is_stopped.load(Ordering::Relaxed) {
         let (number, before) = (fastrand::u64(..objects), clock.elapsed());
         let is_right = client.get(&object(number), number).await;
         times.add(is_right.then(|| clock.elapsed() - before));
@@ -121,9 +121,9 @@ async fn read(mut client: Client, objects: u64, is_over: Arc<AtomicBool>) -> Tim
     times
 }
 
-async fn write(mut client: Client, writer: u32, is_over: Arc<AtomicBool>) -> (Times, Written) {
-    let (mut times, mut written, clock) = (Times::default(), Written::new(), Clock::start());
-    while !is_over.load(Ordering::Relaxed) {
+async fn write(mut client: Client, writer: u32, is_stopped: Arc<AtomicBool>) -> (Latencies, AcknowledgedSeeds) {
+    let (mut times, mut written, clock) = (Latencies::default(), AcknowledgedSeeds::new(), Clock::start());
+    while !is_stopped.load(Ordering::Relaxed) {
         let key = format!("written/{writer}/{}", fastrand::u64(..KEYS_PER_WRITER));
         let (seed, before) = (fastrand::u64(..), clock.elapsed());
         let is_stored = client.put(&key, seed).await;
@@ -136,21 +136,21 @@ async fn write(mut client: Client, writer: u32, is_over: Arc<AtomicBool>) -> (Ti
 impl Client {
     async fn put(&mut self, key: &str, seed: u64) -> bool {
         let body = Bytes::from(body(seed, self.size));
-        self.ask(Method::PUT, key, body).await.is_some()
+        self.send(Method::PUT, key, body).await.is_some()
     }
 
-    /// Is the object there, and its body the one that follows from this seed?
+    /// Whether the object exists and has the body for this seed.
     async fn get(&mut self, key: &str, seed: u64) -> bool {
-        let reply = self.ask(Method::GET, key, Bytes::new()).await;
+        let reply = self.send(Method::GET, key, Bytes::new()).await;
         reply.is_some_and(|reply| reply.body == body(seed, self.size))
     }
 
-    async fn ask(&mut self, method: Method, key: &str, body: Bytes) -> Option<Reply> {
+    async fn send(&mut self, method: Method, key: &str, body: Bytes) -> Option<Reply> {
         let request = Request::new(method, &self.system.target.bucket, key).with_unsigned_body(body);
-        let answer = self
+        let response = self
             .connection
-            .exchange(&request, self.system.credentials(), ANSWER_TIMEOUT);
-        answer.await.ok().filter(|reply| reply.status == StatusCode::OK)
+            .exchange(&request, self.system.credentials(), RESPONSE_TIMEOUT);
+        response.await.ok().filter(|reply| reply.status == StatusCode::OK)
     }
 }
 
@@ -158,23 +158,23 @@ fn object(number: u64) -> String {
     format!("objects/{number}")
 }
 
-/// Bytes that cannot be compressed, and are no other seed's.
+/// An incompressible body that is unique to the seed.
 pub(super) fn body(seed: u64, size: usize) -> Vec<u8> {
     let mut body = vec![0; size];
     Rng::with_seed(seed).fill(&mut body);
     body
 }
 
-impl Served {
-    /// Rows of a table: operations a second, median, 99th percentile and longest time in milliseconds, and how many failed
-    /// or were wrong.
+impl LoadReport {
+    /// Table rows with operations/s, the median, p99 and maximum latency in ms, and the number of failed or wrong
+    /// responses.
     pub(super) fn rows(&self, when: &str) -> String {
-        let row = |(name, times): (&str, &Times)| {
+        let row = |(name, times): (&str, &Latencies)| {
             let rate = times.count() as f64 / self.seconds;
             let at = |percent| times.percentile_ms(percent).unwrap_or(f64::NAN);
-            let (median, late, longest) = (at(50), at(99), at(100));
+            let (median, p99, longest) = (at(50), at(99), at(100));
             let failed = times.failed;
-            format!("| {name} {when} | {rate:.0} | {median:.1} | {late:.1} | {longest:.0} | {failed} |\n")
+            format!("| {name} {when} | {rate:.0} | {median:.1} | {p99:.1} | {longest:.0} | {failed} |\n")
         };
         [("GET", &self.reads), ("PUT", &self.writes)].map(row).concat()
     }

@@ -1,5 +1,8 @@
-//! Measuring stores side by side: every cell of a table is measured on each system in turn, so that what else the
-//! machine does falls on all of them alike. [`Compare`] starts them itself. And what clients notice while a node [joins](Join).
+//! The benchmarks of `trellis-bench`.
+//!
+//! Every cell of a table is measured on each store in turn, so that other load on the machine affects all stores
+//! equally. [`Compare`] and [`CompareItems`] start the other stores themselves. [`Join`], [`Restart`] and [`Spread`]
+//! measure only Trellis.
 
 mod cell;
 mod compare;
@@ -14,7 +17,7 @@ mod spread;
 mod system;
 mod times;
 
-pub use cell::{Cell, Measured, Operation};
+pub use cell::{Cell, Measurement, Operation};
 pub use compare::Compare;
 pub use items::CompareItems;
 pub use join::{Join, JoinError};

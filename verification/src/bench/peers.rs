@@ -1,4 +1,4 @@
-//! Other stores, started on this machine with their defaults, to be measured beside `trellis`.
+//! Starts other object stores on this machine, with their default settings, for comparison with `trellis`.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -15,67 +15,67 @@ use crate::s3client::{Credentials, Endpoint, Request};
 
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 const READY_POLL: Duration = Duration::from_millis(200);
-const QUESTION_TIMEOUT: Duration = Duration::from_secs(5);
-/// Ports of one node: S3, and what it has besides.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The number of ports that are reserved for each node. The first is for S3.
 const PORTS: u16 = 8;
 const ACCESS_KEY: &str = "benchkey";
 const SECRET_KEY: &str = "benchsecret";
 
-/// A store that can be started.
+/// Another object store that the benchmark can start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Store {
-    /// Garage 2; as many copies as nodes, and nothing synced.
+    /// Garage 2, with one replica on each node and without fsync.
     Garage,
-    /// MinIO, one node with one folder.
+    /// MinIO, as one node with one directory.
     Minio,
     /// SeaweedFS: master, volume server, filer and gateway in one process.
     SeaweedFs,
 }
 
-/// One that runs. Dropping it kills its processes; the folder is the caller's.
+/// A running store. Dropping it kills its processes; the caller removes its directory.
 pub struct Peer {
-    /// How it is asked.
+    /// Its endpoints and credentials.
     pub system: System,
     members: Vec<Member>,
     /// The proxies between its nodes, if it has any.
     links: Option<Links>,
 }
 
-/// Why a store does not run.
+/// Why a store could not be started.
 #[derive(Debug, thiserror::Error)]
 pub enum PeerError {
-    /// Its processes cannot be started, or ended.
+    /// A process could not be started, or has exited.
     #[error(transparent)]
     Process(#[from] ClusterError),
-    /// Its configuration cannot be written, or its program not be run.
+    /// Its configuration cannot be written, or its binary cannot be run.
     #[error("{0}")]
     Io(#[from] io::Error),
-    /// A command of its program failed.
-    #[error("garage {command}: {said}")]
+    /// A Garage command failed.
+    #[error("garage {command}: {stderr}")]
     Command {
-        /// Its arguments.
+        /// The arguments of the command.
         command: String,
-        /// The end of what it said.
-        said: String,
+        /// The standard error of the command.
+        stderr: String,
     },
-    /// It stores nothing.
+    /// It did not accept a write in time.
     #[error("{name} did not accept a write within {READY_TIMEOUT:?}; the end of its log:\n{log}")]
     NotReady {
-        /// Which one.
+        /// The name of the store.
         name: &'static str,
         /// The end of its log.
         log: String,
     },
-    /// It has no bucket.
+    /// The bucket could not be created.
     #[error(transparent)]
     System(#[from] SystemError),
 }
 
 impl Store {
-    /// All that are known.
+    /// All supported stores.
     pub const ALL: [Store; 3] = [Store::Garage, Store::Minio, Store::SeaweedFs];
 
-    /// What the table calls it.
+    /// Its name in tables.
     pub fn name(self) -> &'static str {
         match self {
             Store::Garage => "garage",
@@ -84,8 +84,8 @@ impl Store {
         }
     }
 
-    /// Its program, as it is found on `PATH`.
-    pub fn program(self) -> Option<PathBuf> {
+    /// Its binary, if that is on `PATH`.
+    pub fn binary(self) -> Option<PathBuf> {
         let name = match self {
             Store::Garage => "garage",
             Store::Minio => "minio",
@@ -96,28 +96,28 @@ impl Store {
         files.find(|file| file.is_file())
     }
 
-    /// Whether it is measured with so many nodes. The others have no copies of whole objects on nodes of their own.
+    /// Whether it is measured with this number of nodes. Only Garage replicates entire objects across separate nodes.
     pub fn runs_with(self, nodes: u16) -> bool {
         self == Store::Garage || nodes == 1
     }
 
-    /// Starts it in a folder that does not exist, and waits until it stores objects.
-    pub async fn start(self, program: &Path, folder: &Path, nodes: u16) -> Result<Peer, PeerError> {
+    /// Starts the store in a new directory, and waits until it accepts writes.
+    pub async fn start(self, binary: &Path, folder: &Path, nodes: u16) -> Result<Peer, PeerError> {
         std::fs::create_dir_all(folder)?;
         let peer = match self {
-            Store::Garage => Garage::new(program, folder, nodes)?.start(Wiring::Direct).await?,
-            Store::Minio => minio(program, folder)?,
-            Store::SeaweedFs => seaweedfs(program, folder)?,
+            Store::Garage => Garage::new(binary, folder, nodes)?.start(Wiring::Direct).await?,
+            Store::Minio => minio(binary, folder)?,
+            Store::SeaweedFs => seaweedfs(binary, folder)?,
         };
         self.until_ready(peer).await
     }
 
     async fn until_ready(self, mut peer: Peer) -> Result<Peer, PeerError> {
         let clock = Clock::start();
-        while !stores(&peer.system).await {
+        while !accepts_writes(&peer.system).await {
             peer.members_mut().try_for_each(Member::check_alive)?;
             if clock.elapsed() > READY_TIMEOUT {
-                let log = peer.members_mut().map(|member| member.last_words()).collect();
+                let log = peer.members_mut().map(|member| member.log_tail()).collect();
                 return Err(PeerError::NotReady { name: self.name(), log });
             }
             tokio::time::sleep(READY_POLL).await;
@@ -136,7 +136,7 @@ impl Peer {
         }
     }
 
-    /// Changes how bytes get from one node to another, if there are proxies between them.
+    /// Sets the delivery of bytes from one node to another, if there are proxies between them.
     pub(super) fn set_flow(&self, from: usize, to: usize, flow: Flow) {
         if let Some(links) = &self.links {
             links.set(from, to, flow);
@@ -148,13 +148,13 @@ impl Peer {
     }
 }
 
-/// Whether it makes a bucket and keeps an object in it.
-async fn stores(system: &System) -> bool {
+/// Whether a bucket can be created and an object written to it.
+async fn accepts_writes(system: &System) -> bool {
     let request = Request::new(Method::PUT, super::system::BUCKET, "ready").with_body("yes".into());
     let mut connection = system.connection(0);
     system.create_bucket().await.is_ok()
         && connection
-            .exchange(&request, system.credentials(), QUESTION_TIMEOUT)
+            .exchange(&request, system.credentials(), PROBE_TIMEOUT)
             .await
             .is_ok_and(|reply| reply.status == StatusCode::OK)
 }
@@ -171,10 +171,10 @@ fn own_credentials() -> Credentials {
     }
 }
 
-fn start(store: Store, program: &Path, folder: &Path, arguments: &[String], port: u16) -> Result<Member, PeerError> {
+fn start(store: Store, binary: &Path, folder: &Path, arguments: &[String], port: u16) -> Result<Member, PeerError> {
     let arguments = arguments.iter().map(Into::into).collect();
     let (log, endpoints) = (folder.join("log"), vec![endpoint(port)]);
-    let mut member = Member::new(store.name(), program.to_owned(), arguments, log, endpoints);
+    let mut member = Member::new(store.name(), binary.to_owned(), arguments, log, endpoints);
     let variables = [
         ("MINIO_ROOT_USER", ACCESS_KEY),
         ("MINIO_ROOT_PASSWORD", SECRET_KEY),
@@ -191,11 +191,11 @@ fn start(store: Store, program: &Path, folder: &Path, arguments: &[String], port
     Ok(member)
 }
 
-fn minio(program: &Path, folder: &Path) -> Result<Peer, PeerError> {
+fn minio(binary: &Path, folder: &Path) -> Result<Peer, PeerError> {
     let port = free_ports(1)?;
     let data = folder.join("data").display().to_string();
     let arguments = ["server".to_owned(), data, "--address".to_owned(), endpoint(port).0];
-    let member = start(Store::Minio, program, folder, &arguments, port)?;
+    let member = start(Store::Minio, binary, folder, &arguments, port)?;
     Ok(Peer::new(
         Store::Minio,
         vec![member],
@@ -204,7 +204,7 @@ fn minio(program: &Path, folder: &Path) -> Result<Peer, PeerError> {
     ))
 }
 
-fn seaweedfs(program: &Path, folder: &Path) -> Result<Peer, PeerError> {
+fn seaweedfs(binary: &Path, folder: &Path) -> Result<Peer, PeerError> {
     let (port, data) = (free_ports(PORTS)?, folder.join("data"));
     std::fs::create_dir(&data)?;
     let config = folder.join("s3.json");
@@ -224,7 +224,7 @@ fn seaweedfs(program: &Path, folder: &Path) -> Result<Peer, PeerError> {
         format!("-master.port={}", port + 1),
         format!("-volume.port={}", port + 2),
         format!("-filer.port={}", port + 3),
-        // By itself it adds 10,000 for these, and meets the ports that the kernel gives to clients.
+        // By default these ports are 10,000 higher, which collides with the kernel's ephemeral ports.
         format!("-s3.port.grpc={}", port + 4),
         format!("-master.port.grpc={}", port + 5),
         format!("-volume.port.grpc={}", port + 6),
@@ -232,7 +232,7 @@ fn seaweedfs(program: &Path, folder: &Path) -> Result<Peer, PeerError> {
         "-volume.max=50".to_owned(),
         "-master.volumeSizeLimitMB=1024".to_owned(),
     ];
-    let member = start(Store::SeaweedFs, program, folder, &arguments, port)?;
+    let member = start(Store::SeaweedFs, binary, folder, &arguments, port)?;
     Ok(Peer::new(
         Store::SeaweedFs,
         vec![member],
@@ -242,7 +242,7 @@ fn seaweedfs(program: &Path, folder: &Path) -> Result<Peer, PeerError> {
 }
 
 struct Garage<'a> {
-    program: &'a Path,
+    binary: &'a Path,
     folder: &'a Path,
     /// The S3 port of each node. Its ports for RPC, administration and K2V follow.
     ports: Vec<u16>,
@@ -252,23 +252,23 @@ struct Garage<'a> {
 
 /// Starts Garage with its K2V API, and with every write synced. Returns the K2V endpoints too.
 pub(super) async fn start_garage_for_k2v(
-    program: &Path,
+    binary: &Path,
     folder: &Path,
     nodes: u16,
     wiring: Wiring,
 ) -> Result<(Peer, Vec<Endpoint>), PeerError> {
     std::fs::create_dir_all(folder)?;
-    let mut garage = Garage::new(program, folder, nodes)?;
+    let mut garage = Garage::new(binary, folder, nodes)?;
     garage.has_k2v = true;
     let peer = Store::Garage.until_ready(garage.start(wiring).await?).await?;
     Ok((peer, garage.ports.iter().map(|port| endpoint(port + 3)).collect()))
 }
 
 impl<'a> Garage<'a> {
-    fn new(program: &'a Path, folder: &'a Path, nodes: u16) -> Result<Self, PeerError> {
+    fn new(binary: &'a Path, folder: &'a Path, nodes: u16) -> Result<Self, PeerError> {
         let first = free_ports(nodes * PORTS)?;
         Ok(Garage {
-            program,
+            binary,
             folder,
             ports: (0..nodes).map(|node| first + node * PORTS).collect(),
             has_k2v: false,
@@ -281,7 +281,7 @@ impl<'a> Garage<'a> {
         let mut links = (wiring == Wiring::Proxied)
             .then(|| Links::bind(direct.len()))
             .transpose()?;
-        links.iter_mut().for_each(|links| links.lead(&direct));
+        links.iter_mut().for_each(|links| links.forward_to(&direct));
         let advertised = links.as_ref().map_or(&direct[..], Links::addresses);
         let mut members = Vec::new();
         for (node, port) in self.ports.iter().enumerate() {
@@ -291,32 +291,33 @@ impl<'a> Garage<'a> {
             let config = self.home(node).join("server.toml");
             std::fs::write(&config, self.configuration(node, advertised[node]))?;
             let arguments = ["-c".to_owned(), config.display().to_string(), "server".to_owned()];
-            let member = start(Store::Garage, self.program, &self.home(node), &arguments, *port)?;
+            let member = start(Store::Garage, self.binary, &self.home(node), &arguments, *port)?;
             links
                 .iter()
-                .for_each(|links| links.is_process(node, member.process_id()));
+                .for_each(|links| links.set_process(node, member.process_id()));
             members.push(member);
         }
         for (node, address) in advertised.iter().enumerate() {
-            let id = self.patiently(node, &["node", "id", "-q"]).await?;
+            let id = self.run_with_retries(node, &["node", "id", "-q"]).await?;
             let (id, zone) = (id.split('@').next().unwrap_or_default(), format!("zone-{node}"));
             for other in 0..node {
-                self.patiently(other, &["node", "connect", &format!("{id}@{address}")])
+                self.run_with_retries(other, &["node", "connect", &format!("{id}@{address}")])
                     .await?;
             }
-            self.patiently(0, &["layout", "assign", "-z", &zone, "-c", "100G", id])
+            self.run_with_retries(0, &["layout", "assign", "-z", &zone, "-c", "100G", id])
                 .await?;
         }
-        self.patiently(0, &["layout", "apply", "--version", "1"]).await?;
-        let key = self.patiently(0, &["key", "create", "bench"]).await?;
-        self.patiently(0, &["key", "allow", "--create-bucket", "bench"]).await?;
-        let said = |name: &str| {
+        self.run_with_retries(0, &["layout", "apply", "--version", "1"]).await?;
+        let key = self.run_with_retries(0, &["key", "create", "bench"]).await?;
+        self.run_with_retries(0, &["key", "allow", "--create-bucket", "bench"])
+            .await?;
+        let field = |name: &str| {
             let value = key.lines().find_map(|line| line.trim().strip_prefix(name));
             value.unwrap_or_default().trim().to_owned()
         };
         let credentials = Credentials {
-            access_key_id: said("Key ID:"),
-            secret_access_key: said("Secret key:"),
+            access_key_id: field("Key ID:"),
+            secret_access_key: field("Secret key:"),
             region: "us-east-1".to_owned(),
         };
         let endpoints = self.ports.iter().copied().map(endpoint).collect();
@@ -356,11 +357,11 @@ impl<'a> Garage<'a> {
         }
     }
 
-    /// What a command says that may have to wait until the nodes know each other.
-    async fn patiently(&self, node: usize, arguments: &[&str]) -> Result<String, PeerError> {
+    /// Retries a command until it succeeds, because the nodes may not be connected yet. Returns its output.
+    async fn run_with_retries(&self, node: usize, arguments: &[&str]) -> Result<String, PeerError> {
         let clock = Clock::start();
         loop {
-            let mut command = Command::new(self.program);
+            let mut command = Command::new(self.binary);
             let output = command
                 .arg("-c")
                 .arg(self.config(node))
@@ -371,9 +372,9 @@ impl<'a> Garage<'a> {
                 return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
             }
             if clock.elapsed() > READY_TIMEOUT {
-                let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+                let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
                 let command = arguments.join(" ");
-                return Err(PeerError::Command { command, said });
+                return Err(PeerError::Command { command, stderr });
             }
             tokio::time::sleep(READY_POLL).await;
         }

@@ -1,18 +1,18 @@
-//! What many small objects cost a node, and how long it takes to start with them after `kill -9`.
+//! Measures the resources that one node needs for many small objects, and its start time after `kill -9`.
 
 use std::error::Error;
 use std::fs;
 use std::path::PathBuf;
 
-use super::cell::{fill, is_there};
+use super::cell::{fill, is_readable};
 use super::system::System;
 use crate::clock::Clock;
-use crate::cluster::{Cluster, Fittings, Launch, Shape};
+use crate::cluster::{Cluster, Harness, Launch, Shape};
 
-/// The objects are stored in so many parts, and the node is killed after each.
+/// The objects are stored in this many batches, and the node is killed after each.
 const PARTS: u64 = 5;
 
-/// What is measured.
+/// The options of the restart benchmark.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Restart {
     /// The `trellis` binary to start.
@@ -30,8 +30,8 @@ pub struct Restart {
 }
 
 impl Restart {
-    /// Measures, and prints a row after each part.
-    #[expect(clippy::print_stdout, reason = "this is a program for people")]
+    /// Runs the benchmark, and prints a row after each batch.
+    #[expect(clippy::print_stdout, reason = "this is the command's output")]
     pub async fn run(&self) -> Result<(), Box<dyn Error>> {
         let temporary = tempfile::tempdir()?;
         let launch = Launch {
@@ -40,7 +40,7 @@ impl Restart {
             nodes: 1,
             shape: Shape::Servers,
             trace: None,
-            fittings: Fittings::default(),
+            harness: Harness::default(),
         };
         fs::create_dir_all(&launch.folder)?;
         let mut cluster = Cluster::start(&launch).await?;
@@ -50,12 +50,12 @@ impl Restart {
         for part in 1..=PARTS {
             let system = System::started("trellis", &cluster);
             system.create_bucket().await?;
-            // A start after a crash writes the end of the log again; that is no cost of a PUT.
-            let (clock, at_start) = (Clock::start(), system.counted("io", "write_bytes:")?);
+            // Recovery rewrites the end of the log, which must not count as a cost of the PUTs.
+            let (clock, at_start) = (Clock::start(), system.proc_counter("io", "write_bytes:")?);
             fill(&system, &part.to_string(), self.bytes, each).await?;
             let rate = each as f64 / clock.elapsed().as_secs_f64();
-            written += system.counted("io", "write_bytes:")? - at_start;
-            let peak = system.counted("status", "VmHWM:")? >> 10;
+            written += system.proc_counter("io", "write_bytes:")? - at_start;
+            let peak = system.proc_counter("status", "VmHWM:")? >> 10;
             cluster.kill(0).await?;
             let files = fs::read_dir(launch.folder.join("node-1/rows/index"))?;
             let index: u64 = files
@@ -66,7 +66,7 @@ impl Restart {
             let clock = Clock::start();
             cluster.start_again(0)?;
             cluster.wait_until_ready(0).await?;
-            if !is_there(&system, &format!("{part}/{}", each - 1)).await {
+            if !is_readable(&system, &format!("{part}/{}", each - 1)).await {
                 return Err("the last object cannot be read after the start".into());
             }
             let (objects, start) = (part * each, clock.elapsed().as_secs_f64());

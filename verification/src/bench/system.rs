@@ -1,4 +1,4 @@
-//! A store to be measured, and what its processes have used.
+//! A store under measurement, and the resource usage of its processes.
 
 use std::io;
 use std::path::Path;
@@ -9,14 +9,14 @@ use hyper::{Method, StatusCode};
 use crate::cluster::{self, Cluster, ClusterError};
 use crate::s3client::{Connection, Credentials, Endpoint, Request, Target};
 
-/// How long one answer may take: 64 clients with 64 MiB each have to wait for each other.
-pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(300);
+/// The response timeout. It is long because 64 clients with 64 MiB each have to wait for each other.
+pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(300);
 pub(super) const BUCKET: &str = "bench";
 
-/// A store, who asks it, and its processes.
+/// The endpoints, credentials and processes of a store.
 #[derive(Clone, Debug)]
 pub struct System {
-    /// What the table calls it.
+    /// Its name in tables.
     pub name: String,
     pub(super) target: Target,
     processes: Vec<u32>,
@@ -25,38 +25,38 @@ pub struct System {
 /// Why a store cannot be measured.
 #[derive(Debug, thiserror::Error)]
 pub enum SystemError {
-    /// Its processes or its environment file are not as they should be.
+    /// Its processes failed, or its environment file is invalid.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
-    /// It was not described as NAME=FILE.
+    /// The argument is not of the form `NAME=FILE`.
     #[error(
         "{0}: expected NAME=FILE, where FILE sets AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and \
          AWS_ENDPOINT_URL"
     )]
     Described(String),
-    /// It has no bucket to measure in, and makes none.
+    /// The bucket for the benchmark could not be created.
     #[error("{name}: no bucket {BUCKET}: {why}")]
     Bucket {
         /// The system.
         name: String,
-        /// What it answered.
+        /// The response or the failure.
         why: String,
     },
-    /// It does not keep what is to be read.
+    /// The objects to be read could not be stored.
     #[error("{name}: {failed} objects for the read benchmark could not be stored")]
     Unprepared {
         /// The system.
         name: String,
-        /// How many.
+        /// The number of failed objects.
         failed: u64,
     },
-    /// The kernel does not tell about its processes.
+    /// The resource usage of its processes cannot be read.
     #[error("cannot read the resource usage of a process: {0}")]
     Process(#[from] io::Error),
 }
 
 impl System {
-    /// A cluster that was started for this.
+    /// A Trellis cluster that the benchmark started.
     pub fn started(name: &str, cluster: &Cluster) -> Self {
         System {
             name: name.to_owned(),
@@ -65,7 +65,7 @@ impl System {
         }
     }
 
-    /// Another store, whose processes were started for this.
+    /// Another store that the benchmark started.
     pub(super) fn peer(name: &str, endpoints: Vec<Endpoint>, credentials: Credentials, processes: Vec<u32>) -> Self {
         System {
             name: name.to_owned(),
@@ -79,7 +79,7 @@ impl System {
         }
     }
 
-    /// The same, asked only through its first nodes.
+    /// The same store, restricted to the endpoints of its first nodes.
     pub(super) fn through_first(mut self, nodes: usize) -> Self {
         self.target.endpoints.truncate(nodes);
         self
@@ -91,8 +91,8 @@ impl System {
         self
     }
 
-    /// Any store that runs already, from `NAME=FILE`. The file sets the variables that SDKs know, and may set
-    /// `SERVER_PIDS` (with commas between them) to have their processor time told.
+    /// A store that is already running, from `NAME=FILE`. The file sets the variables of the AWS SDKs. It may also set
+    /// `SERVER_PIDS` to comma-separated process IDs, whose CPU time is then reported.
     pub fn described(text: &str) -> Result<Self, SystemError> {
         let wrong = || SystemError::Described(text.to_owned());
         let (name, file) = text.split_once('=').ok_or_else(wrong)?;
@@ -107,12 +107,14 @@ impl System {
         })
     }
 
-    /// Makes the bucket; it may be there already.
+    /// Creates the bucket unless it exists.
     pub async fn create_bucket(&self) -> Result<(), SystemError> {
         let request = Request::new(Method::PUT, BUCKET, "");
         let mut connection = self.connection(0);
-        let answer = connection.exchange(&request, self.credentials(), ANSWER_TIMEOUT).await;
-        let why = match answer {
+        let response = connection
+            .exchange(&request, self.credentials(), RESPONSE_TIMEOUT)
+            .await;
+        let why = match response {
             Ok(reply) if matches!(reply.status, StatusCode::OK | StatusCode::CONFLICT) => return Ok(()),
             Ok(reply) => reply.describe(),
             Err(failure) => failure.to_string(),
@@ -121,13 +123,13 @@ impl System {
         Err(SystemError::Bucket { name, why })
     }
 
-    /// Processor time that its processes have used, all threads, in seconds.
-    pub fn processor_seconds(&self) -> io::Result<f64> {
-        processor_seconds(&self.processes)
+    /// The CPU time that all threads of its processes have used, in seconds.
+    pub fn cpu_time_s(&self) -> io::Result<f64> {
+        cpu_time_s(&self.processes)
     }
 
-    /// The number behind a name in a file of `/proc/ID`, for all its processes together.
-    pub(super) fn counted(&self, file: &str, name: &str) -> io::Result<u64> {
+    /// The number that follows `name` in a file of `/proc/ID`, summed over its processes.
+    pub(super) fn proc_counter(&self, file: &str, name: &str) -> io::Result<u64> {
         let of = |id: &u32| {
             let text = std::fs::read_to_string(format!("/proc/{id}/{file}"))?;
             let number = text.split_whitespace().skip_while(|word| *word != name).nth(1);
@@ -136,7 +138,7 @@ impl System {
         self.processes.iter().map(of).sum()
     }
 
-    /// That of a client with a number: each node has its share of them.
+    /// A connection for the client with this number. Clients are spread evenly over the nodes.
     pub(super) fn connection(&self, client: u32) -> Connection {
         let endpoints = &self.target.endpoints;
         Connection::new(endpoints[client as usize % endpoints.len()].clone())
@@ -153,7 +155,7 @@ fn in_bucket(mut target: Target) -> Target {
 }
 
 /// The CPU time that these processes have used.
-pub(super) fn processor_seconds(processes: &[u32]) -> io::Result<f64> {
+pub(super) fn cpu_time_s(processes: &[u32]) -> io::Result<f64> {
     let ticks = processes.iter().map(|id| ticks(*id)).sum::<io::Result<u64>>()?;
     Ok(ticks as f64 / rustix::param::clock_ticks_per_second() as f64)
 }
@@ -161,7 +163,7 @@ pub(super) fn processor_seconds(processes: &[u32]) -> io::Result<f64> {
 /// User and system time of a process, from `/proc/ID/stat` (proc(5), fields 14 and 15).
 fn ticks(id: u32) -> io::Result<u64> {
     let text = std::fs::read_to_string(format!("/proc/{id}/stat"))?;
-    // The second field is the command in brackets, and may contain anything.
+    // The second field is the command in parentheses, and may contain any character.
     let fields = text.rsplit(") ").next().unwrap_or_default();
     Ok(fields
         .split(' ')

@@ -1,5 +1,4 @@
-//! `trellis-bench`: how fast a cluster on this machine stores and returns objects, beside any other S3 store, and what
-//! clients notice while a node joins it.
+//! `trellis-bench`: benchmarks a cluster on this machine, and compares it with other S3 stores.
 
 use std::error::Error;
 use std::io::Write;
@@ -11,7 +10,7 @@ use clap::{Args, Parser};
 use tokio::runtime::Builder;
 use trellis_verification::bench::{Cell, Compare, CompareItems, Join, Operation, Restart, Spread, System};
 use trellis_verification::clock::Clock;
-use trellis_verification::cluster::{Cluster, Fittings, Launch, Shape, Traces};
+use trellis_verification::cluster::{Cluster, Harness, Launch, Shape, Traces};
 use trellis_verification::interruption::until_interrupted;
 
 /// Benchmark `trellis` clusters on this machine.
@@ -81,7 +80,7 @@ struct Requests {
     folder: Option<PathBuf>,
 }
 
-#[expect(clippy::print_stderr, reason = "this is a program for people")]
+#[expect(clippy::print_stderr, reason = "this is the command's output")]
 fn main() -> ExitCode {
     let command = Command::parse();
     let mut runtime = match command {
@@ -111,7 +110,7 @@ fn main() -> ExitCode {
     }
 }
 
-#[expect(clippy::print_stdout, reason = "this is a program for people")]
+#[expect(clippy::print_stdout, reason = "this is the command's output")]
 async fn measure_requests(options: &Requests) -> Result<(), Box<dyn Error>> {
     let temporary = tempfile::tempdir()?;
     let home = std::path::absolute(options.folder.as_deref().unwrap_or(temporary.path()))?;
@@ -173,12 +172,12 @@ async fn start(options: &Requests, folder: PathBuf, trace: Option<Traces>) -> Re
         nodes: options.nodes,
         shape: if options.nodes == 1 { Shape::Dev } else { Shape::Servers },
         trace,
-        fittings: Fittings::default(),
+        harness: Harness::default(),
     };
     Ok(Cluster::start(&launch).await?)
 }
 
-/// The median time of an append of 1 KiB that is made durable.
+/// The median latency of a 1 KiB append with fdatasync, in milliseconds.
 fn sync_ms(folder: &Path) -> std::io::Result<f64> {
     let mut file = std::fs::File::create(folder.join("sync"))?;
     let mut times = Vec::new();

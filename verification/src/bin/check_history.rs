@@ -1,4 +1,4 @@
-//! `trellis-check-history FILE...`: judges recorded histories and says what is wrong with them.
+//! `trellis-check-history FILE...`: checks recorded histories and reports their violations.
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -20,7 +20,7 @@ struct Arguments {
     files: Vec<PathBuf>,
 }
 
-/// The worst comes last: what is wrong is not hidden by what could not be judged.
+/// Ordered from best to worst, so that a file which could not be checked does not hide a violation.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Result {
     Good,
@@ -43,7 +43,7 @@ impl Result {
 fn main() -> ExitCode {
     let mut worst = Result::Good;
     for path in Arguments::parse().files {
-        let (result, text) = judge(&path);
+        let (result, text) = check_file(&path);
         worst = worst.max(result);
         if writeln!(io::stdout(), "{}: {text}", path.display()).is_err() {
             break;
@@ -52,7 +52,7 @@ fn main() -> ExitCode {
     ExitCode::from(worst.code())
 }
 
-fn judge(path: &std::path::Path) -> (Result, String) {
+fn check_file(path: &std::path::Path) -> (Result, String) {
     let history = match file::read(path) {
         Ok(history) => history,
         Err(error) => return (Result::Unreadable, error.to_string()),

@@ -1,4 +1,4 @@
-//! The program `trellis-fuzz`: feeds readers with mutated inputs for as long as one likes.
+//! `trellis-fuzz`: runs the parsers on any number of mutated inputs.
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -41,7 +41,7 @@ struct Arguments {
 fn main() -> io::Result<ExitCode> {
     let arguments = Arguments::parse();
     if arguments.list {
-        TARGETS.iter().for_each(|target| say(target.name));
+        TARGETS.iter().for_each(|target| print_line(target.name));
         return Ok(ExitCode::SUCCESS);
     }
     let targets = match &arguments.target {
@@ -66,10 +66,10 @@ fn main() -> io::Result<ExitCode> {
     for target in targets {
         if let Some(input) = failing(target, &arguments)? {
             std::fs::write(&arguments.keep, input)?;
-            say(&format!("{} fails on {}", target.name, arguments.keep.display()));
+            print_line(&format!("{} fails on {}", target.name, arguments.keep.display()));
             return Ok(ExitCode::FAILURE);
         }
-        say(&format!("{}: {} inputs", target.name, arguments.rounds));
+        print_line(&format!("{}: {} inputs", target.name, arguments.rounds));
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -85,7 +85,7 @@ fn failing(target: Target, arguments: &Arguments) -> io::Result<Option<Vec<u8>>>
     Ok(None)
 }
 
-#[expect(clippy::print_stdout, reason = "this is what the program is for")]
-fn say(line: &str) {
+#[expect(clippy::print_stdout, reason = "this is the command's output")]
+fn print_line(line: &str) {
     println!("{line}");
 }

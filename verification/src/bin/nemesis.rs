@@ -1,4 +1,5 @@
-//! `trellis-nemesis`: workloads against a running store or against processes that it starts, and does harm to.
+//! `trellis-nemesis`: runs workloads against a running store, or against processes that it starts and injects faults
+//! into.
 
 use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
@@ -9,18 +10,18 @@ use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
 use trellis_model::claim::transcript::for_nodes;
-use trellis_verification::cluster::{self, CLOCK_SKEW_VARIABLE, Fittings, Launch, Shape, Traces, namespace};
+use trellis_verification::cluster::{self, CLOCK_SKEW_VARIABLE, Harness, Launch, Shape, Traces, namespace};
 use trellis_verification::history::file;
 use trellis_verification::interruption::until_interrupted;
-use trellis_verification::workload::follow::Follow;
-use trellis_verification::workload::nemesis::{Harm, Means, Schedule, fittings};
+use trellis_verification::workload::experiment::{Experiment, WorkloadSpec};
+use trellis_verification::workload::nemesis::{Capabilities, Fault, Schedule, harness};
 use trellis_verification::workload::operator::Operator;
-use trellis_verification::workload::scene::{Scene, Work};
-use trellis_verification::workload::seeded::{BUG_VARIABLE, BUGS, Bug, Hunting, TABLE};
+use trellis_verification::workload::replay::ScenarioRunner;
+use trellis_verification::workload::seeded::{BUG_VARIABLE, BUGS, Bug, BugSearch, TABLE_HEADER};
 use trellis_verification::workload::{Outcome, buckets, chain, mixed, race};
 
-/// Says to the program that it is in a mount namespace of its own.
-const INSIDE: &str = "TRELLIS_NEMESIS_INSIDE";
+/// Set once this process runs in a private mount namespace.
+const IN_NAMESPACE: &str = "TRELLIS_NEMESIS_INSIDE";
 
 /// Run a workload against a store, optionally inject faults, and check every response.
 ///
@@ -40,7 +41,7 @@ enum Workload {
     Race,
     /// Many clients update one object with conditional writes: no update may be lost or applied twice.
     Chain,
-    /// A mix of all operations on a few keys. With `--harm kill` this is the crash loop.
+    /// A mix of all operations on a few keys. With `--fault kill` this is the crash loop.
     ///
     /// K2V clients run as well, unless `--attach` is given or a binary has no K2V API.
     Mixed,
@@ -76,12 +77,12 @@ struct Seeded {
 struct Common {
     /// The environment file of a store that is already running (AWS_ENDPOINT_URL may list several comma-separated
     /// URLs).
-    #[arg(long, global = true, conflicts_with_all = ["binary", "harm"])]
+    #[arg(long, global = true, conflicts_with_all = ["binary", "fault"])]
     attach: Option<PathBuf>,
     /// The `trellis` binary to start (default: a test build that supports clock skew).
     #[arg(long, global = true)]
     binary: Option<PathBuf>,
-    /// Another version of the binary, for `--harm exchange`. The cluster starts with the version in `--binary`.
+    /// Another version of the binary, for `--fault exchange`. The cluster starts with the version in `--binary`.
     #[arg(long, global = true, requires = "binary")]
     other_binary: Option<PathBuf>,
     /// How the nodes are distributed over processes.
@@ -94,11 +95,11 @@ struct Common {
     #[arg(long, global = true)]
     folder: Option<PathBuf>,
     /// A fault to inject during the run. Can be repeated.
-    #[arg(long, global = true, value_enum)]
-    harm: Vec<Harm>,
+    #[arg(long, alias = "harm", global = true, value_enum)]
+    fault: Vec<Fault>,
     /// The average time between two faults, in milliseconds.
-    #[arg(long, global = true, default_value_t = 1_500)]
-    harm_every_ms: u64,
+    #[arg(long, alias = "harm-every-ms", global = true, default_value_t = 1_500)]
+    fault_every_ms: u64,
     /// The maximum time that a process is down or unresponsive, in milliseconds.
     #[arg(long, global = true, default_value_t = 500)]
     outage_max_ms: u64,
@@ -154,23 +155,25 @@ fn end(outcome: Result<Outcome, Error>) -> ExitCode {
         Ok(outcome) => (if outcome.is_good() { 0 } else { 1 }, outcome.to_string()),
         Err(error) => (2, format!("the run failed: {error}")),
     };
-    // Nobody to tell when the output is closed; the exit code says it all the same.
+    // The exit code reports the result even if the output is closed.
     let _ = writeln!(io::stdout(), "{text}");
     ExitCode::from(code)
 }
 
-/// Becomes the same program in a mount namespace of its own, if disks are to be mounted and it is not in one; returns an
+/// Re-executes this binary in a private mount namespace, if disks will be mounted and it is not in one yet. Returns an
 /// error if that fails.
 fn enter_namespace(arguments: &Arguments) -> Option<Error> {
-    let harms = &arguments.common.harm;
-    if std::env::var_os(INSIDE).is_some() || !harms.iter().any(|harm| [Harm::FullDisk, Harm::All].contains(harm)) {
+    let faults = &arguments.common.fault;
+    if std::env::var_os(IN_NAMESPACE).is_some()
+        || !faults.iter().any(|fault| [Fault::FullDisk, Fault::All].contains(fault))
+    {
         return None;
     }
-    let (way, program) = (namespace()?, std::env::current_exe());
+    let (flags, program) = (namespace()?, std::env::current_exe());
     let inside = program.map(|program| {
         let mut inside = Command::new("unshare");
-        inside.args(way).arg(program).args(std::env::args_os().skip(1));
-        inside.env(INSIDE, "yes").exec()
+        inside.args(flags).arg(program).args(std::env::args_os().skip(1));
+        inside.env(IN_NAMESPACE, "yes").exec()
     });
     Some(inside.unwrap_or_else(|error| error).into())
 }
@@ -179,7 +182,7 @@ async fn run(arguments: &Arguments) -> Result<Outcome, Error> {
     let common = &arguments.common;
     let seed = common.seed.unwrap_or_else(|| fastrand::u64(0..1_000_000));
     let work = match &arguments.workload {
-        Workload::Seeded(seeded) => return hunt(seeded, common.program()?, seed).await,
+        Workload::Seeded(seeded) => return result(seeded, common.program()?, seed).await,
         Workload::Scenario { file } => return follow(file, common).await,
         Workload::Race | Workload::Chain | Workload::Mixed | Workload::Buckets => {
             work(&arguments.workload, common, seed)
@@ -197,107 +200,118 @@ async fn run(arguments: &Arguments) -> Result<Outcome, Error> {
 
 async fn follow(file: &Path, common: &Common) -> Result<Outcome, Error> {
     let read = std::fs::read(file).and_then(|saved| for_nodes(&saved));
-    let (_, plot) = read.map_err(|error| format!("the scenario {}: {error}", file.display()))?;
+    let (_, plan) = read.map_err(|error| format!("the scenario {}: {error}", file.display()))?;
     let fresh = tempfile::tempdir()?;
-    let follow = Follow {
+    let follow = ScenarioRunner {
         binary: common.program()?,
-        folder: common.folder.clone().unwrap_or_else(|| fresh.path().to_owned()),
+        directory: common.folder.clone().unwrap_or_else(|| fresh.path().to_owned()),
         environment: Vec::new(),
     };
-    Ok(follow.run(&plot).await?)
+    Ok(follow.run(&plan).await?)
 }
 
-async fn play(work: Work, common: &Common, seed: u64, binary: PathBuf) -> Result<Outcome, Error> {
+async fn play(work: WorkloadSpec, common: &Common, seed: u64, binary: PathBuf) -> Result<Outcome, Error> {
     if common.layouts_every_ms.is_some() && common.shape != Shape::Servers {
         return Err("layout changes require separate server processes: add `--shape servers`".into());
     }
     let fresh = tempfile::tempdir()?;
     let folder = common.folder.clone().unwrap_or_else(|| fresh.path().to_owned());
     let trace = common.trace.as_deref().map(std::path::absolute).transpose()?;
-    let (harms, left_out) = harms(common, &binary)?;
+    let (faults, left_out) = faults(common, &binary)?;
     let launch = Launch {
         binary,
         folder,
         nodes: common.nodes,
         shape: common.shape,
         trace: trace.map(|folder| Traces { folder, percent: 100 }),
-        fittings: Fittings {
+        harness: Harness {
             other_binary: common.other_binary.clone(),
-            ..fittings(&harms)
+            ..harness(&faults)
         },
     };
     let operator = common.layouts_every_ms.map(|every_ms| Operator {
         binary: launch.binary.clone(),
-        folder: launch.folder.clone(),
+        directory: launch.folder.clone(),
         nodes: common.nodes,
         every: Duration::from_millis(every_ms),
-        factors: factors(common.nodes, &harms),
+        factors: factors(common.nodes, &faults),
         seed,
         count: Arc::default(),
     });
     let schedule = Schedule {
-        harms,
-        every: Duration::from_millis(common.harm_every_ms),
+        faults,
+        every: Duration::from_millis(common.fault_every_ms),
         outage_max: Duration::from_millis(common.outage_max_ms),
         seed,
         operator,
     };
-    let mut outcome = Scene { work, launch, schedule }.play_with_k2v().await?;
+    let mut outcome = Experiment { work, launch, schedule }.run_with_k2v().await?;
     outcome.summary.extend(left_out);
     Ok(outcome)
 }
 
-/// The harms that are asked for, and a word for each that is not possible here.
-fn harms(common: &Common, binary: &Path) -> Result<(Vec<Harm>, Vec<String>), Error> {
-    // After an exchange a node runs the other one.
+/// The faults to inject, and a message for each that `--fault all` omits because this setup does not support it.
+fn faults(common: &Common, binary: &Path) -> Result<(Vec<Fault>, Vec<String>), Error> {
+    // After an exchange a node runs the other binary, so both must support clock skew.
     let programs = [Some(binary), common.other_binary.as_deref()].into_iter().flatten();
-    let means = Means {
+    let capabilities = Capabilities {
         shape: common.shape,
-        can_skew: cluster::all_know(programs, CLOCK_SKEW_VARIABLE)?,
-        can_mount: std::env::var_os(INSIDE).is_some(),
+        can_skew: cluster::all_binaries_contain(programs, CLOCK_SKEW_VARIABLE)?,
+        can_mount: std::env::var_os(IN_NAMESPACE).is_some(),
         has_operator: common.layouts_every_ms.is_some(),
         has_other_binary: common.other_binary.is_some(),
     };
-    let asked = &common.harm;
-    if !asked.contains(&Harm::All) {
-        return match asked.iter().find_map(|harm| Some((harm, means.lack(*harm)?))) {
-            Some((harm, why)) => Err(format!("--harm {}: {why}", harm.word()).into()),
-            None => Ok((asked.clone(), Vec::new())),
+    let requested = &common.fault;
+    if !requested.contains(&Fault::All) {
+        return match requested
+            .iter()
+            .find_map(|fault| Some((fault, capabilities.unsupported_reason(*fault)?)))
+        {
+            Some((fault, why)) => Err(format!("--fault {}: {why}", fault.name()).into()),
+            None => Ok((requested.clone(), Vec::new())),
         };
     }
-    let (possible, left_out): (Vec<Harm>, Vec<Harm>) =
-        Harm::EACH.into_iter().partition(|harm| means.lack(*harm).is_none());
-    let say = |harm: Harm| format!("\nLEFT OUT {}: {}", harm.word(), means.lack(harm).unwrap_or_default());
-    Ok((possible, left_out.into_iter().map(say).collect()))
+    let (possible, left_out): (Vec<Fault>, Vec<Fault>) = Fault::EACH
+        .into_iter()
+        .partition(|fault| capabilities.unsupported_reason(*fault).is_none());
+    let describe = |fault: Fault| {
+        format!(
+            "\nLEFT OUT {}: {}",
+            fault.name(),
+            capabilities.unsupported_reason(fault).unwrap_or_default()
+        )
+    };
+    Ok((possible, left_out.into_iter().map(describe).collect()))
 }
 
-/// The numbers of replicas among which an operator chooses. With a node that is gone for good, two would be too few.
-fn factors(nodes: u16, harms: &[Harm]) -> Vec<u8> {
-    let least = if harms.contains(&Harm::Replace) { 3 } else { 1 };
+/// The replication factors from which the operator chooses. If a node can be lost permanently, at least three are
+/// needed.
+fn factors(nodes: u16, faults: &[Fault]) -> Vec<u8> {
+    let least = if faults.contains(&Fault::Replace) { 3 } else { 1 };
     [1, 2, 3, 5]
         .into_iter()
         .filter(|factor| *factor >= least && u16::from(*factor) <= nodes)
         .collect()
 }
 
-fn work(workload: &Workload, common: &Common, seed: u64) -> Work {
+fn work(workload: &Workload, common: &Common, seed: u64) -> WorkloadSpec {
     let duration = Duration::from_secs(common.seconds);
     let (clients, keys) = (common.clients, common.keys);
     match workload {
-        Workload::Race => Work::Race(race::Race {
+        Workload::Race => WorkloadSpec::Race(race::Race {
             clients: clients.unwrap_or(64),
             keys: keys.unwrap_or(100),
         }),
-        Workload::Chain => Work::Chain(chain::Chain {
+        Workload::Chain => WorkloadSpec::Chain(chain::Chain {
             clients: clients.unwrap_or(16),
             duration,
         }),
-        Workload::Buckets => Work::Buckets(buckets::Buckets {
+        Workload::Buckets => WorkloadSpec::Buckets(buckets::Buckets {
             clients: clients.unwrap_or(8),
             duration,
             seed,
         }),
-        Workload::Mixed | Workload::Seeded(_) | Workload::Scenario { .. } => Work::Mixed(mixed::Mixed {
+        Workload::Mixed | Workload::Seeded(_) | Workload::Scenario { .. } => WorkloadSpec::Mixed(mixed::Mixed {
             clients: clients.unwrap_or(16),
             keys: keys.unwrap_or(8),
             duration,
@@ -306,38 +320,38 @@ fn work(workload: &Workload, common: &Common, seed: u64) -> Work {
     }
 }
 
-/// Prints a table as it is made, line by line.
-async fn hunt(seeded: &Seeded, binary: PathBuf, seed: u64) -> Result<Outcome, Error> {
-    if !cluster::knows(&binary, BUG_VARIABLE)? {
+/// Searches for each seeded bug, and prints its table row as soon as it is complete.
+async fn result(seeded: &Seeded, binary: PathBuf, seed: u64) -> Result<Outcome, Error> {
+    if !cluster::binary_contains(&binary, BUG_VARIABLE)? {
         return Err("this binary has no seeded bugs: omit --binary to use trellis-seeded".into());
     }
     let bugs = wanted(seeded)?;
     let limit = Duration::from_secs(seeded.minutes_each * 60);
-    let hunting = Hunting { binary, limit, seed };
+    let search = BugSearch { binary, limit, seed };
     let mut outcome = Outcome::default();
     if seeded.bug.is_empty() {
-        let reported = hunting.control().await?;
-        outcome.faults.extend(
+        let reported = search.control().await?;
+        outcome.violations.extend(
             reported
                 .into_iter()
                 .map(|(setting, what)| format!("without a bug, {setting:?}: {what}")),
         );
     }
-    writeln!(io::stdout(), "{TABLE}")?;
+    writeln!(io::stdout(), "{TABLE_HEADER}")?;
     let mut caught = 0;
     for bug in &bugs {
-        let hunt = hunting.hunt(*bug).await?;
-        writeln!(io::stdout(), "{hunt}")?;
-        caught += usize::from(hunt.is_caught());
-        if hunt.is_missed() {
-            outcome.faults.push(format!("{} was not detected", bug.name));
+        let result = search.run_for(*bug).await?;
+        writeln!(io::stdout(), "{result}")?;
+        caught += usize::from(result.is_caught());
+        if result.is_missed() {
+            outcome.violations.push(format!("{} was not detected", bug.name));
         }
     }
     outcome.summary = format!("{caught} of {} bugs were reported", bugs.len());
     Ok(outcome)
 }
 
-/// The bugs to look for.
+/// The bugs that the options select.
 fn wanted(seeded: &Seeded) -> Result<Vec<Bug>, Error> {
     let is_wanted = |bug: &Bug| match seeded.bug.is_empty() {
         true => seeded.all || bug.is_expected(),

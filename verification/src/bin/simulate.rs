@@ -1,4 +1,4 @@
-//! `simulate --seed S`: runs whole nodes under seeds, and says what it met and what went wrong.
+//! `simulate --seed S`: runs deterministic simulations of complete nodes, and reports their coverage and failures.
 
 use std::fs;
 use std::io::{self, Write};
@@ -12,12 +12,12 @@ use trellis_model::claim::transcript::for_nodes;
 use trellis_verification::clock::Clock;
 use trellis_verification::defects;
 use trellis_verification::history::file;
-use trellis_verification::simulation::scenario::play;
+use trellis_verification::simulation::scenario::run_scenario;
 use trellis_verification::simulation::{
-    Field, ITEM_OPERATIONS, Run, Sabotage, Scale, Setup, Tally, VERSIONED_OPERATIONS, Weather, run, shrink,
+    Counters, FaultClass, FaultProfile, ITEM_OPERATIONS, Run, Sabotage, Scale, Setup, VERSIONED_OPERATIONS, run, shrink,
 };
 
-/// A simulation spends a tenth of its time in glibc's allocator.
+/// With glibc's allocator, a simulation spends 10% of its time allocating.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -40,8 +40,8 @@ struct Arguments {
     minutes: Option<u64>,
     /// The fault profile. By default, every third seed uses `storm`, and some others use `plenty` or `decay`.
     /// No seed selects `versions`, `k2v`, `shards`, `reads`, `dates` or `snapshots`.
-    #[arg(long, value_enum)]
-    weather: Option<Weather>,
+    #[arg(long, alias = "weather", value_enum)]
+    profile: Option<FaultProfile>,
     /// The number of nodes. 0 cycles through 3, 1 and 5, in storms through 5, 4 and 3, and with shards through 4 and 5.
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u16).range(..=7))]
     nodes: u16,
@@ -60,7 +60,7 @@ struct Arguments {
     /// An upper bound on the number of clients that the seed chooses.
     #[arg(long)]
     clients_max: Option<u32>,
-    /// An upper bound on the number of concurrently used keys that the seed chooses: thousands with `--weather plenty`.
+    /// An upper bound on the number of concurrently used keys that the seed chooses: thousands with `--profile plenty`.
     #[arg(long, value_parser = at_least_one)]
     keys_max: Option<usize>,
     /// An upper bound on the duration of fault injection that the seed chooses, in seconds.
@@ -68,7 +68,7 @@ struct Arguments {
     safety_max_s: Option<u64>,
     /// A class of faults to disable. Can be repeated.
     #[arg(long, value_enum)]
-    spare: Vec<Field>,
+    spare: Vec<FaultClass>,
     /// Print the injected faults of every run.
     #[arg(long)]
     verbose: bool,
@@ -78,15 +78,15 @@ struct Arguments {
     scenario: Option<PathBuf>,
 }
 
-/// What came of all runs so far.
+/// The accumulated results of all runs.
 #[derive(Default)]
 struct Total {
     runs: u64,
     bad: Vec<Setup>,
     operations: u64,
     virtual_time: Duration,
-    tally: Tally,
-    /// Equal for equal runs in the same order.
+    counters: Counters,
+    /// Combines the digests of the runs, in order.
     digest: u64,
 }
 
@@ -106,20 +106,20 @@ fn main() -> ExitCode {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
-            // Nobody reads what cannot be written.
+            // The exit code reports the failure even if the message cannot be written.
             let _ = writeln!(io::stderr(), "error: {error}");
             ExitCode::from(2)
         }
     }
 }
 
-/// Lets whole nodes follow a scenario; says whether clients were told nothing wrong.
+/// Replays a scenario on simulated nodes, and returns whether all responses to clients were valid.
 fn follow(file: &Path, seed: u64) -> io::Result<bool> {
     let read = fs::read(file).and_then(|saved| for_nodes(&saved));
-    let (title, plot) = read.map_err(|error| io::Error::other(format!("the scenario {}: {error}", file.display())))?;
-    let played = play(title, plot, seed);
-    writeln!(io::stdout(), "{played}")?;
-    Ok(played.is_good())
+    let (title, plan) = read.map_err(|error| io::Error::other(format!("the scenario {}: {error}", file.display())))?;
+    let report = run_scenario(title, plan, seed);
+    writeln!(io::stdout(), "{report}")?;
+    Ok(report.is_good())
 }
 
 fn simulate(arguments: &Arguments) -> io::Result<Total> {
@@ -146,34 +146,34 @@ fn simulate(arguments: &Arguments) -> io::Result<Total> {
 fn setup(arguments: &Arguments, number: u64) -> Setup {
     let seed = arguments.seed.wrapping_add(number);
     let drawn = if seed.is_multiple_of(3) {
-        Weather::Storm
+        FaultProfile::Storm
     } else if seed.is_multiple_of(10) {
-        Weather::Plenty
+        FaultProfile::Plenty
     } else if seed.is_multiple_of(7) {
-        Weather::Decay
+        FaultProfile::Decay
     } else {
-        Weather::Varied
+        FaultProfile::Varied
     };
-    let weather = arguments.weather.unwrap_or(drawn);
-    let turns: [usize; 4] = match weather {
-        Weather::Varied | Weather::Plenty | Weather::Dates => [3, 1, 3, 5],
-        Weather::Decay | Weather::Snapshots => [3, 3, 5, 4],
-        Weather::Versions | Weather::K2v => [3, 4, 3, 5],
-        Weather::Storm => [5, 4, 5, 3],
-        Weather::Shards => [4, 4, 5, 4],
-        Weather::Reads => [3, 4, 4, 5],
+    let profile = arguments.profile.unwrap_or(drawn);
+    let node_counts: [usize; 4] = match profile {
+        FaultProfile::Varied | FaultProfile::Plenty | FaultProfile::Dates => [3, 1, 3, 5],
+        FaultProfile::Decay | FaultProfile::Snapshots => [3, 3, 5, 4],
+        FaultProfile::Versions | FaultProfile::K2v => [3, 4, 3, 5],
+        FaultProfile::Storm => [5, 4, 5, 3],
+        FaultProfile::Shards => [4, 4, 5, 4],
+        FaultProfile::Reads => [3, 4, 4, 5],
     };
-    let turn = usize::try_from(seed % 4).unwrap_or(0);
+    let index = usize::try_from(seed % 4).unwrap_or(0);
     let nodes = if arguments.nodes == 0 {
-        turns[turn]
+        node_counts[index]
     } else {
         usize::from(arguments.nodes)
     };
-    let full = weather.scale();
+    let full = profile.scale();
     Setup {
         seed,
         nodes,
-        weather,
+        profile,
         sabotage: arguments.sabotage,
         scale: Scale {
             clients_max: arguments.clients_max.unwrap_or(full.clients_max).min(full.clients_max),
@@ -187,11 +187,11 @@ fn setup(arguments: &Arguments, number: u64) -> Setup {
     }
 }
 
-/// What is asked for, and more than any seed draws: a bound like that would bound nothing.
+/// An error message if a requested upper bound exceeds what any seed chooses, and would therefore have no effect.
 fn excess(arguments: &Arguments) -> Option<String> {
-    let weathers = Weather::value_variants().iter();
-    let scales = weathers.filter(|weather| arguments.weather.is_none_or(|asked| asked == **weather));
-    let most = |of: fn(&Scale) -> u64| scales.clone().map(|weather| of(&weather.scale())).max().unwrap_or(0);
+    let profiles = FaultProfile::value_variants().iter();
+    let scales = profiles.filter(|profile| arguments.profile.is_none_or(|requested| requested == **profile));
+    let most = |of: fn(&Scale) -> u64| scales.clone().map(|profile| of(&profile.scale())).max().unwrap_or(0);
     let bounds = [
         (
             "clients",
@@ -211,7 +211,7 @@ fn excess(arguments: &Arguments) -> Option<String> {
     ];
     let (what, _, most) = bounds
         .into_iter()
-        .find(|(_, asked, most)| asked.is_some_and(|asked| asked > *most))?;
+        .find(|(_, requested, most)| requested.is_some_and(|requested| requested > *most))?;
     Some(format!(
         "no seed chooses more than {most} {what} with this fault profile"
     ))
@@ -226,21 +226,21 @@ fn at_least_one(text: &str) -> Result<usize, String> {
 }
 
 fn operations(run: &Run) -> u64 {
-    run.history.len() as u64 + run.tally.of(VERSIONED_OPERATIONS) + run.tally.of(ITEM_OPERATIONS)
+    run.history.len() as u64 + run.counters.of(VERSIONED_OPERATIONS) + run.counters.of(ITEM_OPERATIONS)
 }
 
 fn replay(setup: &Setup) -> String {
     format!("replay: cargo run --release -p trellis-verification --bin simulate -- {setup} --verbose")
 }
 
-/// What went wrong in a run, and how to see it again.
-fn say(run: &Run, out: &mut impl Write) -> io::Result<()> {
+/// Prints the failures of a run and the command that reproduces it.
+fn print_failures(run: &Run, out: &mut impl Write) -> io::Result<()> {
     const FAULTS_SHOWN_MAX: usize = 10;
-    for fault in run.faults.iter().take(FAULTS_SHOWN_MAX) {
-        writeln!(out, "FAULT {fault}")?;
+    for violation in run.violations.iter().take(FAULTS_SHOWN_MAX) {
+        writeln!(out, "FAULT {violation}")?;
     }
-    if run.faults.len() > FAULTS_SHOWN_MAX {
-        writeln!(out, "... and {} more", run.faults.len() - FAULTS_SHOWN_MAX)?;
+    if run.violations.len() > FAULTS_SHOWN_MAX {
+        writeln!(out, "... and {} more", run.violations.len() - FAULTS_SHOWN_MAX)?;
     }
     writeln!(out, "{}", replay(&run.setup))
 }
@@ -249,11 +249,11 @@ impl Total {
     fn take(&mut self, arguments: &Arguments, run: &Run, out: &mut impl Write) -> io::Result<()> {
         self.operations += operations(run);
         self.virtual_time += run.virtual_time;
-        self.tally.add_all(&run.tally);
+        self.counters.add_all(&run.counters);
         self.digest = self.digest.rotate_left(1) ^ run.digest;
         if arguments.verbose {
-            writeln!(out, "{}", run.shape)?;
-            run.harms.iter().try_for_each(|harm| writeln!(out, "{harm}"))?;
+            writeln!(out, "{}", run.params)?;
+            run.faults.iter().try_for_each(|fault| writeln!(out, "{fault}"))?;
             writeln!(
                 out,
                 "{}: digest {:016x}, {} operations",
@@ -266,7 +266,7 @@ impl Total {
             return Ok(());
         }
         self.bad.push(run.setup.clone());
-        say(run, out)?;
+        print_failures(run, out)?;
         if let Some(folder) = arguments.histories.as_ref().filter(|_| !run.history.is_empty()) {
             let path = folder.join(format!("seed-{}-nodes-{}.jsonl", run.setup.seed, run.setup.nodes));
             file::write(&path, &run.history)?;
@@ -279,20 +279,20 @@ impl Total {
         match shrink(run) {
             Some(smaller) => {
                 writeln!(out, "SMALLER, {} operations", operations(&smaller))?;
-                say(&smaller, out)
+                print_failures(&smaller, out)
             }
             None => writeln!(out, "none was found"),
         }
     }
 
-    /// Whether something ran, and all of it was good.
+    /// Whether at least one run took place, and all passed.
     fn is_good(&self) -> bool {
         self.runs > 0 && self.bad.is_empty()
     }
 
     fn report(&self, elapsed: Duration, out: &mut impl Write) -> io::Result<()> {
         let (wall, inside) = (elapsed.as_secs_f64(), self.virtual_time.as_secs_f64());
-        write!(out, "{}", self.tally)?;
+        write!(out, "{}", self.counters)?;
         writeln!(
             out,
             "{} seeds in {wall:.0} s ({:.1} per minute), {} operations, {:.2} simulated hours ({:.1} per hour), digest {:016x}",

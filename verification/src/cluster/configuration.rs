@@ -1,8 +1,9 @@
-//! What is changed in the configurations that `trellis config generate` writes, line by line.
+//! Line-based edits of the configuration files that `trellis config generate` writes.
 
 use std::net::SocketAddr;
 
-/// The configuration of a node that is dialed at a proxy, and dials the proxies of the others; and where it listens itself.
+/// Makes a node advertise its proxy `own` and connect to the proxies `all`. Also returns the node's real listen
+/// address.
 pub(super) fn behind_proxies(text: &str, own: SocketAddr, all: &[SocketAddr]) -> Option<(String, SocketAddr)> {
     let (mut lines, mut addresses, mut table, mut listens) = (Vec::new(), all.iter(), "", None);
     for line in text.lines() {
@@ -28,7 +29,7 @@ pub(super) fn for_all_releases(text: &str) -> String {
     text.replace("\ndata_dir = ", "\ndata_folder = ")
 }
 
-/// The configuration with another data folder.
+/// The configuration with another data directory.
 pub(super) fn with_data_folder(text: &str, folder: &str) -> String {
     let line = |line: &str| match key(line) {
         Some("data_dir" | "data_folder") => format!("data_folder = \"{folder}\"\n"),
@@ -51,7 +52,7 @@ pub(super) fn in_zones(text: &str, zones: usize) -> String {
     lines
 }
 
-/// The configuration with other ports of this machine: this one for clients, the next for nodes.
+/// The configuration with S3 on this loopback port, peer connections on the next one, and no K2V.
 pub(super) fn listening_at(text: &str, port: u16) -> String {
     let mut ports = [port, port + 1].into_iter();
     let line = |line: &str| match key(line) {
@@ -80,15 +81,15 @@ fn without_k2v(text: &str) -> String {
     lines.map(|line| format!("{line}\n")).collect()
 }
 
-/// The data folder that a configuration names.
+/// The data directory in a configuration.
 pub(super) fn data_folder(text: &str) -> Option<&str> {
     text.lines()
         .find(|line| matches!(key(line), Some("data_dir" | "data_folder")))
         .and_then(value)
 }
 
-/// Where others are to dial the node of a configuration.
-pub(super) fn dialed_at(text: &str) -> Option<&str> {
+/// The address at which peers connect to the node.
+pub(super) fn peer_address(text: &str) -> Option<&str> {
     let links = text.lines().skip_while(|line| *line != "[links]").skip(1);
     let links: Vec<&str> = links.take_while(|line| !line.starts_with('[')).collect();
     let is = |wanted| links.iter().find(|line| key(line) == Some(wanted));
@@ -112,12 +113,12 @@ mod tests {
 [[initial_layout.nodes]]\naddress = \"127.0.0.1:2\"\n[[initial_layout.nodes]]\naddress = \"127.0.0.1:3\"\n";
 
     #[test]
-    fn proxies_stand_where_nodes_did_however_often_that_is_done() {
+    fn proxies_replace_node_addresses_idempotently() {
         let [own, other]: [SocketAddr; 2] = [12, 13].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
         let (once, listens) = behind_proxies(GENERATED, own, &[own, other]).unwrap();
         assert_eq!(listens.port(), 2);
-        assert_eq!(dialed_at(GENERATED), Some("127.0.0.1:2"));
-        assert_eq!(dialed_at(&once), Some("127.0.0.1:12"));
+        assert_eq!(peer_address(GENERATED), Some("127.0.0.1:2"));
+        assert_eq!(peer_address(&once), Some("127.0.0.1:12"));
         let links = "[links]\nlisten = \"127.0.0.1:2\"\nadvertise = \"127.0.0.1:12\"\n";
         assert!(once.contains(links), "{once}");
         assert!(once.ends_with("address = \"127.0.0.1:12\"\n[[initial_layout.nodes]]\naddress = \"127.0.0.1:13\"\n"));
@@ -126,20 +127,20 @@ mod tests {
     }
 
     #[test]
-    fn a_visitor_listens_elsewhere() {
+    fn listening_at_changes_both_ports() {
         let visitor = listening_at(GENERATED, 7);
         assert!(visitor.contains("[s3]\nlisten = \"127.0.0.1:7\"\n\n[links]\nlisten = \"127.0.0.1:8\"\n"));
     }
 
     #[test]
-    fn the_k2v_port_is_replaced_and_a_visitor_has_none() {
+    fn k2v_port_is_replaced_and_listening_at_removes_it() {
         let text = with_k2v(&with_k2v(GENERATED, "127.0.0.1:4"), "127.0.0.1:5");
         assert_eq!(text, format!("{GENERATED}[k2v]\nlisten = \"127.0.0.1:5\"\n"));
         assert_eq!(listening_at(&text, 7), listening_at(GENERATED, 7));
     }
 
     #[test]
-    fn the_data_folder_is_found_and_changed() {
+    fn data_directory_is_read_and_changed() {
         assert_eq!(data_folder(GENERATED), Some("node-1"));
         assert_eq!(for_all_releases("#\ndata_dir = \"a\"\n"), "#\ndata_folder = \"a\"\n");
         assert_eq!(

@@ -1,7 +1,7 @@
-//! The truth about redundancy: what lies in the data folders of all nodes at one moment, compared row by row.
+//! Determines the actual redundancy of a cluster, by comparing the data directories of all nodes row by row.
 //!
-//! It is read from copies of the folders that were made while every process was stopped in its tracks, by the node's own
-//! storage, but by none of its code that judges redundancy.
+//! The directories are copied while every process is paused. They are read with the node's storage code, but with none
+//! of the code that assesses redundancy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -23,11 +23,11 @@ use crate::stored::{ItemValue, ROWS, blocks_of, item_values, parse};
 
 /// More rows than any run writes.
 const ROWS_MAX: usize = 10_000_000;
-/// So many of what is missing are named.
-const NAMED_MAX: usize = 5;
+/// The maximum number of missing items that are reported.
+const REPORTED_MAX: usize = 5;
 
-/// What one node has on its disk.
-struct Copy {
+/// The stored state of one node.
+struct Snapshot {
     me: NodeId,
     knowledge: Knowledge,
     rows: BTreeMap<(Partition, Vec<u8>), Cell<Row>>,
@@ -35,41 +35,41 @@ struct Copy {
     blocks: BlockFiles,
 }
 
-/// What a comparison showed.
+/// The result of comparing the data directories.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Truth {
-    /// Rows that a majority of their replicas holds.
+pub struct ReplicaComparison {
+    /// The number of rows that a majority of their replicas holds.
     pub rows: usize,
-    /// Blocks of current objects.
+    /// The number of blocks of current objects.
     pub blocks: usize,
-    /// What some replica should hold and does not, a few of all.
+    /// A sample of the rows and blocks that are missing on a replica.
     pub missing: Vec<String>,
 }
 
-/// Compares the copies in these data folders, which no process uses.
-pub(super) async fn compare(folders: &[&Path]) -> io::Result<Truth> {
-    let copies: Vec<Copy> = folders
+/// Compares the replicas in these data directories, which no process may be using.
+pub(super) async fn compare(folders: &[&Path]) -> io::Result<ReplicaComparison> {
+    let copies: Vec<Snapshot> = folders
         .iter()
-        .map(|folder| Copy::read(folder))
+        .map(|folder| Snapshot::read(folder))
         .collect::<io::Result<_>>()?;
     let newest = copies.iter().filter_map(|copy| copy.knowledge.newest());
     let newest = newest
         .max_by_key(|layout| layout.version)
         .ok_or(io::ErrorKind::NotFound)?;
-    let mut truth = Truth::default();
+    let mut comparison = ReplicaComparison::default();
     let keys: BTreeSet<&(Partition, Vec<u8>)> = copies.iter().flat_map(|copy| copy.rows.keys()).collect();
     let mut blocks = BTreeSet::new();
     for (partition, key) in keys {
-        let replicas: Vec<Option<&Copy>> = replicas(newest, *partition, &copies);
+        let replicas: Vec<Option<&Snapshot>> = replicas(newest, *partition, &copies);
         let cells: Vec<Option<&Cell<Row>>> = replicas
             .iter()
             .map(|copy| copy.and_then(|copy| copy.rows.get(&(*partition, key.clone()))))
             .collect();
         let Some(held) = held_by_majority(&cells) else { continue };
-        truth.rows += 1;
+        comparison.rows += 1;
         blocks.extend(blocks_of(held));
         if !cells.iter().all(|cell| is_as_new(*cell, held)) {
-            truth.misses(format!(
+            comparison.add_missing(format!(
                 "a row of partition {} ({})",
                 partition.0,
                 String::from_utf8_lossy(key)
@@ -85,36 +85,36 @@ pub(super) async fn compare(folders: &[&Path]) -> io::Result<Truth> {
             .filter(|copy| copy.item_values.contains(value))
             .count();
         if holders >= majority(replicas.len()) {
-            truth.rows += 1;
+            comparison.rows += 1;
             if holders < replicas.len() {
-                truth.misses(value.to_string());
+                comparison.add_missing(value.to_string());
             }
         }
     }
     for Block { name, .. } in blocks {
-        truth.blocks += 1;
+        comparison.blocks += 1;
         for copy in replicas(newest, newest.block_partition_of(&name.0), &copies) {
             let has = match copy {
                 Some(copy) => copy.blocks.has(name).await.map_err(io::Error::other)?,
                 None => false,
             };
             if !has {
-                truth.misses(format!("block {name}"));
+                comparison.add_missing(format!("block {name}"));
             }
         }
     }
-    Ok(truth)
+    Ok(comparison)
 }
 
-impl Truth {
-    fn misses(&mut self, what: String) {
-        if self.missing.len() < NAMED_MAX {
+impl ReplicaComparison {
+    fn add_missing(&mut self, what: String) {
+        if self.missing.len() < REPORTED_MAX {
             self.missing.push(what);
         }
     }
 }
 
-impl Copy {
+impl Snapshot {
     fn read(folder: &Path) -> io::Result<Self> {
         let name = read_name(folder).map_err(io::Error::other)?;
         let me = name.id();
@@ -139,7 +139,7 @@ impl Copy {
             min_free_bytes: 0,
             config: BlocksConfig::default(),
         };
-        Ok(Copy {
+        Ok(Snapshot {
             me,
             item_values: item_values(&*rows, &knowledge, me).map_err(io::Error::other)?,
             knowledge,
@@ -149,8 +149,8 @@ impl Copy {
     }
 }
 
-/// The copies that a layout wants of a partition; nothing for one that is not there.
-fn replicas<'a>(layout: &Layout, partition: Partition, copies: &'a [Copy]) -> Vec<Option<&'a Copy>> {
+/// The stored state of each replica of a partition, or `None` for a node whose directory is not among `copies`.
+fn replicas<'a>(layout: &Layout, partition: Partition, copies: &'a [Snapshot]) -> Vec<Option<&'a Snapshot>> {
     let of = |node: NodeId| copies.iter().find(|copy| copy.me == node);
     layout.replicas(partition).into_iter().map(of).collect()
 }
@@ -160,7 +160,7 @@ fn stamp(cell: Option<&Cell<Row>>) -> Stamp {
         .map_or(Stamp::ZERO, |held| held.ballot)
 }
 
-/// The newest value that a majority holds, or something newer than it: nothing that was acknowledged is newer.
+/// The newest value that a majority has reached or passed. No acknowledged value is newer.
 fn held_by_majority<'a>(cells: &[Option<&'a Cell<Row>>]) -> Option<&'a Cell<Row>> {
     let mut newest_first = cells.to_vec();
     newest_first.sort_by_key(|cell| std::cmp::Reverse(stamp(*cell)));
@@ -168,7 +168,7 @@ fn held_by_majority<'a>(cells: &[Option<&'a Cell<Row>>]) -> Option<&'a Cell<Row>
     held.accepted.is_some().then_some(held)
 }
 
-/// Does a replica hold this, or something newer? That something was deleted may be forgotten.
+/// Whether a replica holds this value or a newer one. A tombstone may have been purged.
 fn is_as_new(cell: Option<&Cell<Row>>, held: &Cell<Row>) -> bool {
     let is_deleted = held.accepted.as_ref().is_some_and(|held| held.content.live().is_none());
     let holds_nothing = cell.is_none_or(|cell| cell.accepted.is_none());
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_majority_holds_is_wanted_of_all() {
+    fn value_on_a_majority_is_required_on_every_replica() {
         let (old, new, gone) = (cell(1, true), cell(2, true), cell(3, false));
         let missing = |cells: &[Option<&Cell<Row>>]| {
             held_by_majority(cells).is_some_and(|held| !cells.iter().all(|cell| is_as_new(*cell, held)))
@@ -211,7 +211,10 @@ mod tests {
         assert!(missing(&[Some(&new), Some(&old), Some(&new)]));
         assert!(missing(&[Some(&new), None, Some(&new)]));
         assert!(!missing(&[Some(&gone), None, Some(&gone)]));
-        assert!(missing(&[Some(&gone), Some(&new), Some(&gone)]), "it would come back");
+        assert!(
+            missing(&[Some(&gone), Some(&new), Some(&gone)]),
+            "the deleted value could reappear"
+        );
         assert!(!missing(&[None, None, Some(&new)]));
     }
 }

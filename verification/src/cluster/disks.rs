@@ -1,4 +1,4 @@
-//! Disks of nodes: small ones that can be filled, and copies of data folders.
+//! Small disks that can be filled, and copies of data directories.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -9,27 +9,27 @@ use std::process::{Command, Stdio};
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use rustix::io::Errno;
 
-/// Large enough for what nodes want to keep free by default, and for minutes of small objects.
+/// Large enough for a node's default reserve of free space, and for several minutes of small objects.
 const DISK_SIZE: &str = "size=2g";
 /// The file that fills a disk.
 const BALLAST: &str = "ballast";
-/// How much of a disk is filled at once: less as soon as that much is not there.
-const STEP_MOST_BYTES: u64 = 64 << 20;
-const STEP_LEAST_BYTES: u64 = 64 << 10;
+/// The size of one allocation while filling a disk. It is halved whenever there is too little space for it.
+const STEP_MAX_BYTES: u64 = 64 << 20;
+const STEP_MIN_BYTES: u64 = 64 << 10;
 
-/// How to get a mount namespace here: as root, or as a user who may become root in a namespace of their own.
+/// The arguments with which `unshare` can create a mount namespace here, as root or within a user namespace.
 pub fn namespace() -> Option<&'static [&'static str]> {
     let ways: [&[&str]; 2] = [&["-m"], &["-rm"]];
-    let works = |way: &&&[&str]| {
+    let works = |flags: &&&[&str]| {
         let mounts = ["mount", "-t", "tmpfs", "-o", "size=1m", "tmpfs", "/mnt"];
         let mut unshare = Command::new("unshare");
-        let tried = unshare.args(**way).args(mounts).stderr(Stdio::null()).status();
+        let tried = unshare.args(**flags).args(mounts).stderr(Stdio::null()).status();
         tried.is_ok_and(|status| status.success())
     };
     ways.iter().find(works).copied()
 }
 
-/// A small disk, mounted as long as this lives.
+/// A small tmpfs, which is unmounted when this is dropped.
 #[derive(Debug)]
 pub(super) struct SmallDisk {
     folder: PathBuf,
@@ -48,11 +48,12 @@ impl SmallDisk {
         }
     }
 
-    /// Leaves about so much. Others may write and delete meanwhile: what was taken is kept, and the rest taken in steps.
+    /// Fills the disk until about `free_bytes` remain. It allocates in steps, because nodes may write and delete
+    /// concurrently.
     pub(super) fn fill(&self, free_bytes: u64) -> io::Result<()> {
         let ballast = File::create(self.folder.join(BALLAST))?;
-        let (mut taken, mut step) = (0, STEP_MOST_BYTES);
-        while step >= STEP_LEAST_BYTES {
+        let (mut taken, mut step) = (0, STEP_MAX_BYTES);
+        while step >= STEP_MIN_BYTES {
             let disk = statvfs(&self.folder)?;
             let left = (disk.f_bavail * disk.f_frsize).saturating_sub(free_bytes);
             let more = left.min(step);
@@ -68,7 +69,7 @@ impl SmallDisk {
         Ok(())
     }
 
-    /// Gives back what [`Self::fill`] took.
+    /// Releases the space that [`Self::fill`] allocated.
     pub(super) fn empty(&self) -> io::Result<()> {
         match std::fs::remove_file(self.folder.join(BALLAST)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -79,12 +80,13 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // Processes that are about to end may still have files open there; the namespace ends with this program.
+        // Unmount lazily, because exiting processes may still have open files. The namespace disappears with this
+        // process.
         let _ = Command::new("umount").arg("-l").arg(&self.folder).status();
     }
 }
 
-/// Copies a folder with all files in it; sockets stay behind.
+/// Copies a directory recursively, without its sockets.
 pub(super) fn copy_folder(from: &Path, to: &Path) -> io::Result<()> {
     std::fs::create_dir_all(to)?;
     for entry in std::fs::read_dir(from)? {
@@ -99,8 +101,8 @@ pub(super) fn copy_folder(from: &Path, to: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// The same path with something after its name.
-pub(super) fn beside(path: &Path, suffix: &str) -> PathBuf {
+/// Appends a suffix to the last component of a path.
+pub(super) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     let mut name = OsString::from(path);
     name.push(suffix);
     name.into()
@@ -111,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_copy_has_what_the_folder_had() {
+    fn copy_includes_nested_files_but_not_sockets() {
         let home = tempfile::tempdir().unwrap();
         let (folder, copy) = (home.path().join("a"), home.path().join("b"));
         std::fs::create_dir_all(folder.join("deep/er")).unwrap();
@@ -120,6 +122,6 @@ mod tests {
         copy_folder(&folder, &copy).unwrap();
         assert_eq!(std::fs::read(copy.join("deep/er/file")).unwrap(), b"content");
         assert!(!copy.join("socket").exists());
-        assert_eq!(beside(&copy, ".old"), home.path().join("b.old"));
+        assert_eq!(with_suffix(&copy, ".old"), home.path().join("b.old"));
     }
 }

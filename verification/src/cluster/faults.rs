@@ -1,64 +1,65 @@
-//! What can be done to a running cluster besides killing and pausing its processes.
+//! Faults other than killing and pausing processes: network faults, full disks, clock skew, stale copies and
+//! replacement.
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::copies::{Truth, compare};
-use super::disks::{beside, copy_folder};
-use super::links::{Flow, Passed};
+use super::copies::{ReplicaComparison, compare};
+use super::disks::{copy_folder, with_suffix};
+use super::links::{Flow, ProxyStats};
 use super::member::Member;
 use super::{Cluster, ClusterError, configuration, health_of, io_error};
 
-/// The variable by which a build for tests is told how wrong its clock is.
+/// The environment variable that sets the clock skew of a test build.
 pub const CLOCK_SKEW_VARIABLE: &str = "TRELLIS_CLOCK_SKEW_MS";
-/// Ends of the names of copies of data folders: one made earlier, and the one that is not in use meanwhile.
+/// Suffixes of data directories: an earlier copy, and the current data while that copy is in use.
 const EARLIER: &str = ".earlier";
 const SET_ASIDE: &str = ".set-aside";
 
-/// Whether a program has this in it: the name of a variable that only builds for tests know.
-pub fn knows(binary: &Path, variable: &str) -> io::Result<bool> {
+/// Whether a binary contains this string, such as the name of a variable that only test builds support.
+pub fn binary_contains(binary: &Path, variable: &str) -> io::Result<bool> {
     let program = std::fs::read(binary)?;
     Ok(program
         .windows(variable.len())
         .any(|window| window == variable.as_bytes()))
 }
 
-/// Whether all of these programs have it in them.
-pub fn all_know<'a>(binaries: impl IntoIterator<Item = &'a Path>, variable: &str) -> io::Result<bool> {
-    let known = binaries.into_iter().map(|binary| knows(binary, variable));
+/// Whether all of these binaries contain the string.
+pub fn all_binaries_contain<'a>(binaries: impl IntoIterator<Item = &'a Path>, variable: &str) -> io::Result<bool> {
+    let known = binaries.into_iter().map(|binary| binary_contains(binary, variable));
     known
         .collect::<io::Result<Vec<bool>>>()
         .map(|known| !known.contains(&false))
 }
 
 impl Cluster {
-    /// From now on bytes get from one node to another in this way; nothing happens where nodes reach each other directly.
+    /// Sets the delivery of bytes from one node to another. Has no effect without proxies.
     pub fn set_flow(&self, from: usize, to: usize, flow: Flow) {
         if let Some(links) = &self.links {
             links.set(from, to, flow);
         }
     }
 
-    /// Lets everything through again.
+    /// Restores normal delivery on all connections.
     pub fn open_links(&self) {
         let all = || 0..self.len();
         all().for_each(|from| all().for_each(|to| self.set_flow(from, to, Flow::Open)));
     }
 
-    /// Tears every connection between a node and others.
+    /// Resets every connection between a node and its peers.
     pub fn reset_links(&self, member: usize) {
         if let Some(links) = &self.links {
             links.reset(member);
         }
     }
 
-    /// What was done to links so far.
-    pub fn passed(&self) -> Passed {
-        self.links.as_ref().map(super::Links::passed).unwrap_or_default()
+    /// The counters of the proxies.
+    pub fn proxy_stats(&self) -> ProxyStats {
+        self.links.as_ref().map(super::Links::proxy_stats).unwrap_or_default()
     }
 
-    /// Leaves no more than so much room on a node's small disk.
+    /// Fills a node's small disk until at most `free_bytes` remain.
     pub fn fill_disk(&self, member: usize, free_bytes: u64) -> Result<(), ClusterError> {
         let fill = |disk: &super::SmallDisk| disk.fill(free_bytes);
         self.disks
@@ -67,21 +68,21 @@ impl Cluster {
             .map_err(io_error("filling a disk"))
     }
 
-    /// Gives the room back.
+    /// Undoes [`Cluster::fill_disk`].
     pub fn empty_disk(&self, member: usize) -> Result<(), ClusterError> {
         let disk = self.disks.get(member);
         disk.map_or(Ok(()), super::SmallDisk::empty)
             .map_err(io_error("emptying a disk"))
     }
 
-    /// From the next start on, a process of a build for tests has a clock that is ahead by so much; negative is behind.
+    /// Sets the clock skew of a test build from its next start. A negative value puts the clock behind.
     pub fn set_clock(&mut self, member: usize, ahead_ms: i64) {
-        let mut environment = self.launch.fittings.environment.clone();
+        let mut environment = self.launch.harness.environment.clone();
         environment.push((CLOCK_SKEW_VARIABLE.to_owned(), ahead_ms.to_string()));
         self.members[member].set_environment(environment);
     }
 
-    /// Where a server keeps its data.
+    /// The data directory of a server.
     pub fn data_folder(&self, member: usize) -> Result<PathBuf, ClusterError> {
         let io = io_error("reading a configuration");
         let config = std::fs::read_to_string(self.launch.config(member)).map_err(io)?;
@@ -89,47 +90,47 @@ impl Cluster {
         Ok(self.launch.folder.join(folder))
     }
 
-    /// Keeps a copy of the data of a server, which must not run. Says whether there was room for it.
-    pub fn keep_copy(&self, member: usize) -> Result<bool, ClusterError> {
+    /// Saves a copy of the data directory of a stopped server. Returns whether there was enough space.
+    pub fn save_copy(&self, member: usize) -> Result<bool, ClusterError> {
         let folder = self.data_folder(member)?;
-        let copy = beside(&folder, EARLIER);
+        let copy = with_suffix(&folder, EARLIER);
         let copied = remove(&copy).and_then(|()| copy_folder(&folder, &copy));
         let kept = match copied {
             Err(error) if error.kind() == io::ErrorKind::StorageFull => remove(&copy).map(|()| false),
             copied => copied.map(|()| true),
         };
-        kept.map_err(io_error("copying a data folder"))
+        kept.map_err(io_error("copying a data directory"))
     }
 
-    /// Puts the copy that was kept in the place of the data; the server must not run.
-    pub fn bring_copy(&self, member: usize) -> Result<(), ClusterError> {
+    /// Swaps the saved copy in for the data directory of a stopped server.
+    pub fn swap_in_copy(&self, member: usize) -> Result<(), ClusterError> {
         let folder = self.data_folder(member)?;
-        let moved = std::fs::rename(&folder, beside(&folder, SET_ASIDE));
+        let moved = std::fs::rename(&folder, with_suffix(&folder, SET_ASIDE));
         moved
-            .and_then(|()| std::fs::rename(beside(&folder, EARLIER), &folder))
-            .map_err(io_error("swapping a data folder"))
+            .and_then(|()| std::fs::rename(with_suffix(&folder, EARLIER), &folder))
+            .map_err(io_error("swapping a data directory"))
     }
 
-    /// Puts the data back, and throws the copy away; the server must not run.
-    pub fn bring_back(&self, member: usize) -> Result<(), ClusterError> {
+    /// Restores the real data directory of a stopped server, and deletes the copy.
+    pub fn restore_data(&self, member: usize) -> Result<(), ClusterError> {
         let folder = self.data_folder(member)?;
-        let back = remove(&folder).and_then(|()| std::fs::rename(beside(&folder, SET_ASIDE), &folder));
-        back.map_err(io_error("swapping a data folder back"))
+        let back = remove(&folder).and_then(|()| std::fs::rename(with_suffix(&folder, SET_ASIDE), &folder));
+        back.map_err(io_error("swapping a data directory back"))
     }
 
-    /// Kills a server for good and starts a new node in its place: another identity in an empty folder. Says who was there
-    /// and who is there now. The data of the old one stay where they are.
+    /// Kills a server permanently, and starts a node with a new identity and an empty directory at its address. The old
+    /// data directory is kept.
     pub async fn replace(&mut self, member: usize) -> Result<Replaced, ClusterError> {
         self.kill(member).await?;
         let (old, config) = (self.data_folder(member)?, self.launch.config(member));
         self.replaced[member] += 1;
-        let new = beside(
+        let new = with_suffix(
             &self.launch.folder.join(self.members[member].name()),
             &format!("-{}", self.replaced[member]),
         );
         let io = io_error("changing a configuration");
         let text = std::fs::read_to_string(&config).map_err(io)?;
-        let address = configuration::dialed_at(&text).ok_or_else(|| io(io::ErrorKind::NotFound.into()))?;
+        let address = configuration::peer_address(&text).ok_or_else(|| io(io::ErrorKind::NotFound.into()))?;
         let replaced = Replaced {
             address: address.to_owned(),
             old_id: self.id(&old)?,
@@ -146,9 +147,9 @@ impl Cluster {
         self.trellis(&["node", "id", "--data"], folder)
     }
 
-    /// What `trellis` prints about a folder.
+    /// Runs `trellis` with a data directory as its last argument, and returns its output.
     fn trellis(&self, arguments: &[&str], folder: &Path) -> Result<String, ClusterError> {
-        let io = io_error("asking trellis about a data folder");
+        let io = io_error("running trellis on a data directory");
         let output = Command::new(&self.launch.binary)
             .args(arguments)
             .arg(folder)
@@ -163,16 +164,16 @@ impl Cluster {
     }
 }
 
-/// A node that has left for good, and the one in its place.
+/// A node that was lost permanently, and its replacement.
 #[derive(Clone, Debug)]
 pub struct Replaced {
-    /// Who left.
+    /// The ID of the old node.
     pub old_id: String,
-    /// Its data.
+    /// The data directory of the old node.
     pub old: PathBuf,
-    /// Who came.
+    /// The ID of the new node.
     pub new_id: String,
-    /// Where it is dialed, as the old one was.
+    /// The peer address, which is the same for both.
     pub address: String,
 }
 
@@ -183,41 +184,41 @@ fn remove(folder: &Path) -> io::Result<()> {
     }
 }
 
-/// A node that was replaced and comes back, beside the cluster. Dropping it kills its process.
+/// A replaced node that has been started again while the cluster runs. Dropping it kills its process.
 #[derive(Debug)]
-pub struct Visitor {
+pub struct DepartedNode {
     member: Member,
     config: PathBuf,
 }
 
-impl Visitor {
-    /// How to ask it.
+impl DepartedNode {
+    /// Its configuration file, with which it can be queried.
     pub fn config(&self) -> &Path {
         &self.config
     }
 
-    /// What it says of its health.
+    /// Whether it reports that it is serving, and the body of its `/health` response.
     pub async fn health(&self) -> Option<(bool, String)> {
         health_of(&self.member).await
     }
 
-    /// What it logged.
+    /// Its log.
     pub fn log(&self) -> String {
-        self.member.words()
+        self.member.read_log()
     }
 
-    /// `kill -9`; returns when it is gone.
+    /// Sends SIGKILL, and waits for the process to exit.
     pub async fn kill(&mut self) -> Result<(), ClusterError> {
         self.member.kill().await
     }
 }
 
 impl Cluster {
-    /// Starts a node that was replaced, with the data that it had at last, or with an older copy of them.
-    pub fn visit(&self, departed: &Replaced, with_older_copy: bool) -> Result<Visitor, ClusterError> {
+    /// Starts a replaced node with its last data directory, or with an older copy of it.
+    pub fn start_departed(&self, departed: &Replaced, with_older_copy: bool) -> Result<DepartedNode, ClusterError> {
         let io = io_error("starting a departed node");
         let folder = match with_older_copy {
-            true => beside(&departed.old, EARLIER),
+            true => with_suffix(&departed.old, EARLIER),
             false => departed.old.clone(),
         };
         let text = std::fs::read_to_string(self.launch.config(0)).map_err(io)?;
@@ -226,17 +227,17 @@ impl Cluster {
         let text = configuration::listening_at(&text, port);
         let config = self.launch.folder.join("visitor.toml");
         std::fs::write(&config, text).map_err(io)?;
-        let mut member = self.launch.visitor(&config, port);
+        let mut member = self.launch.departed_node(&config, port);
         member.start()?;
         if let Some(links) = &self.links {
-            links.is_guest(member.process_id());
+            links.set_guest(member.process_id());
         }
-        Ok(Visitor { member, config })
+        Ok(DepartedNode { member, config })
     }
 
-    /// Compares what all nodes have on their disks at this moment, in which none of them moves.
-    pub async fn compare_copies(&self) -> Result<Truth, ClusterError> {
-        let io = io_error("comparing data folders");
+    /// Compares the stored data of all nodes, from a snapshot taken while all are paused.
+    pub async fn compare_copies(&self) -> Result<ReplicaComparison, ClusterError> {
+        let io = io_error("comparing data directories");
         let home = tempfile::tempdir_in(&self.launch.folder).map_err(io)?;
         for member in 0..self.len() {
             self.pause(member)?;
@@ -253,7 +254,7 @@ impl Cluster {
     fn copy_all(&self, home: &Path) -> Result<Vec<PathBuf>, ClusterError> {
         let copy = |member| {
             let to = home.join(format!("copy-{member}"));
-            copy_folder(&self.data_folder(member)?, &to).map_err(io_error("copying a data folder"))?;
+            copy_folder(&self.data_folder(member)?, &to).map_err(io_error("copying a data directory"))?;
             Ok(to)
         };
         (0..self.len()).map(copy).collect()
@@ -265,14 +266,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_one_of_two_programs_does_not_know_cannot_be_used() {
+    fn feature_is_usable_only_if_every_binary_has_it() {
         let home = tempfile::tempdir().unwrap();
         let [skewed, plain] = [("skewed", CLOCK_SKEW_VARIABLE), ("plain", "")].map(|(name, content)| {
             let path = home.path().join(name);
             std::fs::write(&path, format!("a program {content} and more")).unwrap();
             path
         });
-        let know = |programs: &[&Path]| all_know(programs.iter().copied(), CLOCK_SKEW_VARIABLE).unwrap();
+        let know = |programs: &[&Path]| all_binaries_contain(programs.iter().copied(), CLOCK_SKEW_VARIABLE).unwrap();
         assert!(know(&[&skewed]) && know(&[&skewed, &skewed]));
         assert!(!know(&[&skewed, &plain]) && !know(&[&plain, &skewed]));
     }

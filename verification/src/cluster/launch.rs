@@ -1,4 +1,4 @@
-//! How `trellis` is started: the only place that knows its command line.
+//! Builds the configuration files and command lines with which the nodes of a cluster are started.
 
 use std::ffi::OsString;
 use std::io;
@@ -7,79 +7,79 @@ use std::path::{Path, PathBuf};
 use super::disks::{SmallDisk, copy_folder};
 use super::links::Links;
 use super::member::Member;
-use super::{ClusterError, all_know, configuration, io_error};
+use super::{ClusterError, all_binaries_contain, configuration, io_error};
 use crate::s3client::Endpoint;
 
 /// Only binaries with the K2V API contain this name.
 const K2V_ENDPOINTS_FILE: &str = "k2v-endpoints.txt";
 
-/// Which processes make the cluster.
+/// How the nodes are distributed over processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Shape {
-    /// All nodes in one `trellis dev` process: a kill takes down everything at once.
+    /// All nodes in one `trellis dev` process, so a kill stops all of them at once.
     Dev,
-    /// One `trellis server` process per node, each with its `node-N.toml` in the folder.
+    /// One `trellis server` process per node, each with its `node-N.toml` in the cluster's directory.
     Servers,
 }
 
-/// A cluster to be.
+/// The description of a cluster to start.
 #[derive(Clone, Debug)]
 pub struct Launch {
-    /// The program `trellis`.
+    /// The `trellis` binary.
     pub binary: PathBuf,
-    /// Where everything is kept; a cluster started again in the same folder has everything it had.
+    /// The directory for all files. A cluster that is started again in the same directory keeps its data.
     pub folder: PathBuf,
-    /// How many nodes.
+    /// The number of nodes.
     pub nodes: u16,
-    /// In which processes.
+    /// How the nodes are distributed over processes.
     pub shape: Shape,
-    /// What traces the nodes write, if they do.
+    /// The trace settings, if the nodes write traces.
     pub trace: Option<Traces>,
-    /// What is around the processes so that harm can be done to them.
-    pub fittings: Fittings,
+    /// The support for fault injection.
+    pub harness: Harness,
 }
 
-/// What is around processes so that harm can be done to them.
+/// The environment of the processes, which determines the faults that can be injected.
 #[derive(Clone, Debug, Default)]
-pub struct Fittings {
+pub struct Harness {
     /// How nodes reach each other.
     pub links: Wiring,
-    /// Where their data are.
+    /// Where the nodes store their data.
     pub disks: Disks,
-    /// Variables of their environment.
+    /// Additional environment variables.
     pub environment: Vec<(String, String)>,
-    /// Tables that each configuration gets besides those that the program writes.
+    /// TOML tables that are appended to each generated configuration.
     pub settings: String,
-    /// The same program in another version, with which nodes may go on.
+    /// Another version of the binary, to which nodes can be switched.
     pub other_binary: Option<PathBuf>,
 }
 
 /// How nodes reach each other.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Wiring {
-    /// By themselves.
+    /// Directly.
     #[default]
     Direct,
-    /// Through a proxy before each node.
+    /// Through a proxy in front of each node.
     Proxied,
 }
 
-/// Where the data of nodes are.
+/// Where nodes store their data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Disks {
-    /// In the folder of the cluster.
+    /// In the directory of the cluster.
     #[default]
     Shared,
-    /// Each on a small disk of its own; in a mount namespace that [`super::namespace`] made.
+    /// Each on a dedicated small disk. This requires a mount namespace; see [`super::namespace`].
     Small,
 }
 
-/// Traces of nodes.
+/// The trace settings of the nodes.
 #[derive(Clone, Debug)]
 pub struct Traces {
-    /// Where they go.
+    /// The output directory.
     pub folder: PathBuf,
-    /// How many of a hundred rows they are about.
+    /// The percentage of rows to trace.
     pub percent: u8,
 }
 
@@ -92,7 +92,7 @@ impl Launch {
                 .map(|(n, e)| self.server(n, e))
                 .collect(),
         };
-        let environment = &self.fittings.environment;
+        let environment = &self.harness.environment;
         members
             .iter_mut()
             .for_each(|member| member.set_environment(environment.clone()));
@@ -101,8 +101,8 @@ impl Launch {
 
     /// Whether every binary of the run has the K2V API.
     pub(crate) fn supports_k2v(&self) -> Result<bool, ClusterError> {
-        let binaries = std::iter::once(&self.binary).chain(&self.fittings.other_binary);
-        all_know(binaries.map(PathBuf::as_path), K2V_ENDPOINTS_FILE).map_err(io_error("reading the binary"))
+        let binaries = std::iter::once(&self.binary).chain(&self.harness.other_binary);
+        all_binaries_contain(binaries.map(PathBuf::as_path), K2V_ENDPOINTS_FILE).map_err(io_error("reading the binary"))
     }
 
     /// The processes, configured to serve K2V, and the K2V endpoint of each node.
@@ -141,13 +141,13 @@ impl Launch {
         )
     }
 
-    /// The configuration of a server.
+    /// The configuration file of a server.
     pub(super) fn config(&self, node: usize) -> PathBuf {
         self.folder.join(format!("node-{}.toml", node + 1))
     }
 
-    /// A server that is none of the cluster's, listening for clients at a port of this machine.
-    pub(super) fn visitor(&self, config: &Path, port: u16) -> Member {
+    /// A server outside the cluster, which serves clients on this loopback port.
+    pub(super) fn departed_node(&self, config: &Path, port: u16) -> Member {
         let arguments: Vec<OsString> = vec!["server".into(), "--config".into(), config.into()];
         let (log, endpoint) = (self.folder.join("visitor.log"), Endpoint(format!("127.0.0.1:{port}")));
         Member::new("visitor", self.binary.clone(), arguments, log, vec![endpoint])
@@ -160,8 +160,7 @@ impl Launch {
         Member::new(&name, self.binary.clone(), arguments, log, vec![endpoint])
     }
 
-    /// Server processes are described by their configuration; who wrote it listed their endpoints beside it. In a new
-    /// folder `trellis` itself writes both.
+    /// The endpoints in `endpoints.txt`. In a new directory, that file and the configurations are generated first.
     fn server_endpoints(&self) -> Result<Vec<Endpoint>, ClusterError> {
         let file = self.folder.join("endpoints.txt");
         if !file.exists() {
@@ -202,7 +201,7 @@ impl Launch {
 }
 
 impl Launch {
-    /// Says so in every configuration; keys of no table come first.
+    /// Enables tracing in every configuration. The keys are prepended, because top-level keys must precede all tables.
     fn write_traces(&self) -> io::Result<()> {
         let Some(Traces { folder, percent }) = &self.trace else {
             return Ok(());
@@ -212,7 +211,7 @@ impl Launch {
     }
 
     fn write_settings(&self) -> io::Result<()> {
-        let settings = &self.fittings.settings;
+        let settings = &self.harness.settings;
         self.configure(|_, config| Ok(configuration::for_all_releases(config) + settings))
     }
 
@@ -226,14 +225,11 @@ impl Launch {
         Ok(())
     }
 
-    /// The proxies before the nodes, if there are to be any; the nodes do not run yet.
+    /// Sets up the proxies in front of the nodes, if requested. The nodes must not be running yet.
     pub(super) fn wire(&self) -> Result<Option<Links>, ClusterError> {
-        match self.fittings.links {
+        match self.harness.links {
             Wiring::Direct => Ok(None),
-            Wiring::Proxied => self
-                .proxies()
-                .map(Some)
-                .map_err(io_error("leading links through proxies")),
+            Wiring::Proxied => self.proxies().map(Some).map_err(io_error("setting up the proxies")),
         }
     }
 
@@ -242,19 +238,20 @@ impl Launch {
         let addresses = links.addresses().to_vec();
         self.configure(|node, config| {
             let behind = configuration::behind_proxies(config, addresses[node], &addresses);
-            let (config, listens) = behind.ok_or_else(|| io::Error::other("a configuration names no links"))?;
+            let (config, listens) =
+                behind.ok_or_else(|| io::Error::other("a configuration has no peer listen address"))?;
             nodes.push(listens);
             Ok(config)
         })?;
-        links.lead(&nodes);
+        links.forward_to(&nodes);
         Ok(links)
     }
 
-    /// The small disks of the nodes, if they are to have any; their data folders are moved there.
+    /// Mounts the small disks, if requested, and moves the data directories onto them.
     pub(super) fn disks(&self) -> Result<Vec<SmallDisk>, ClusterError> {
-        match self.fittings.disks {
+        match self.harness.disks {
             Disks::Shared => Ok(Vec::new()),
-            Disks::Small => self.small_disks().map_err(io_error("making small disks")),
+            Disks::Small => self.small_disks().map_err(io_error("creating small disks")),
         }
     }
 
@@ -276,7 +273,7 @@ impl Launch {
 /// Reserves consecutive free ports, and returns the first.
 pub(crate) fn free_ports(count: u16) -> Result<u16, ClusterError> {
     trellis_node::testing::ports::reserve(count).map_err(|source| ClusterError::Io {
-        what: "looking for free ports",
+        what: "reserving ports",
         source,
     })
 }

@@ -1,9 +1,8 @@
-//! The links between node processes, led through proxies of our own, so that they can be cut, slowed and torn.
+//! Proxies between node processes, which can stall, delay and reset their connections.
 //!
-//! Each node advertises the address of its proxy and is dialed there by all others. Which node a connection comes from
-//! decides what happens to it, and is found out where the system keeps it: the inode of the dialing socket
-//! (`/proc/net/tcp`) is among the open files of that node's process (`/proc/PID/fd`). So the nodes are the very program
-//! that people run.
+//! Each node advertises the address of its proxy, and all peers connect to that. Faults depend on the source node of a
+//! connection, which is identified through the kernel: the inode of the connecting socket (`/proc/net/tcp`) is among
+//! the open files of that node's process (`/proc/PID/fd`). The nodes can therefore run the unmodified binary.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -19,35 +18,35 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// What is read at a time.
+/// The size of one read.
 const CHUNK_BYTES: usize = 16 << 10;
-/// Chunks of one direction of one connection that are on their way.
+/// The maximum number of buffered chunks in one direction of a connection.
 const CHUNKS_MAX: usize = 256;
 
-/// How bytes get from one node to another.
+/// How bytes are delivered from one node to another.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Flow {
-    /// At once.
+    /// Immediately.
     #[default]
     Open,
-    /// Not at all: they wait, and nobody is told.
+    /// Not at all. The bytes are buffered, and neither end gets an error.
     Stalled,
-    /// So much later.
+    /// After this delay.
     Late(Duration),
 }
 
-/// What was done to links so far.
+/// The counters of the proxies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Passed {
-    /// Pieces of streams that passed.
+pub struct ProxyStats {
+    /// The number of chunks that were forwarded.
     pub chunks: u64,
-    /// Those of them that had to wait.
+    /// The number of those chunks that were stalled or delayed.
     pub held: u64,
-    /// Connections that were torn.
+    /// The number of connections that were reset.
     pub reset: u64,
 }
 
-/// A proxy before each node.
+/// A proxy in front of each node.
 #[derive(Debug)]
 pub(crate) struct Links {
     shared: Arc<Shared>,
@@ -58,9 +57,9 @@ pub(crate) struct Links {
 
 #[derive(Debug)]
 struct Shared {
-    /// The process of each node, and of a guest, who is dialed by nobody here.
+    /// The process ID of each node, followed by that of a guest, which has no proxy.
     processes: Mutex<Vec<Option<u32>>>,
-    /// From each of them to each.
+    /// Indexed by source, then by destination.
     flows: Vec<Vec<watch::Sender<Flow>>>,
     /// Counts the resets of each node's connections.
     resets: Vec<watch::Sender<u64>>,
@@ -70,7 +69,7 @@ struct Shared {
 }
 
 impl Links {
-    /// Proxies that listen, and connect to nobody yet.
+    /// Binds the proxies, which do not forward anything yet.
     pub(crate) fn bind(nodes: usize) -> io::Result<Self> {
         let bind = |_| {
             let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
@@ -100,45 +99,45 @@ impl Links {
         })
     }
 
-    /// Where each node is to be dialed.
+    /// The proxy address of each node.
     pub(crate) fn addresses(&self) -> &[SocketAddr] {
         &self.addresses
     }
 
-    /// Begins to lead connections to where the nodes listen.
-    pub(crate) fn lead(&mut self, nodes: &[SocketAddr]) {
+    /// Starts forwarding connections to the nodes' real addresses.
+    pub(crate) fn forward_to(&mut self, nodes: &[SocketAddr]) {
         for (to, (listener, target)) in self.listeners.drain(..).zip(nodes).enumerate() {
             self.tasks.spawn(accept(self.shared.clone(), listener, to, *target));
         }
     }
 
-    /// The process of a node, if it runs.
-    pub(crate) fn is_process(&self, node: usize, process: Option<u32>) {
+    /// Records the process ID of a node, or `None` if it is not running.
+    pub(crate) fn set_process(&self, node: usize, process: Option<u32>) {
         self.shared.processes()[node] = process;
     }
 
-    /// The process of somebody who is no node any more, and whose messages nobody holds up.
-    pub(super) fn is_guest(&self, process: Option<u32>) {
-        self.is_process(self.addresses.len(), process);
+    /// Records the process ID of a replaced node. No faults are injected into its connections.
+    pub(super) fn set_guest(&self, process: Option<u32>) {
+        self.set_process(self.addresses.len(), process);
     }
 
-    /// From now on bytes get from one node to another in this way.
+    /// Sets the delivery of bytes from one node to another.
     pub(crate) fn set(&self, from: usize, to: usize, flow: Flow) {
         self.shared.flows[from][to].send_replace(flow);
     }
 
-    /// Tears every connection of a node.
+    /// Resets every connection of a node.
     pub(super) fn reset(&self, node: usize) {
         self.shared.resets[node].send_modify(|resets| *resets += 1);
     }
 
-    /// What was done so far.
-    pub(super) fn passed(&self) -> Passed {
+    /// The current counters.
+    pub(super) fn proxy_stats(&self) -> ProxyStats {
         let Shared {
             chunks, held, reset, ..
         } = &*self.shared;
         let [chunks, held, reset] = [chunks, held, reset].map(|counter| counter.load(Ordering::Relaxed));
-        Passed { chunks, held, reset }
+        ProxyStats { chunks, held, reset }
     }
 }
 
@@ -166,36 +165,36 @@ async fn connect(shared: Arc<Shared>, near: TcpStream, (from, to): (usize, usize
         return;
     };
     for stream in [&near, &far] {
-        // Ends are told at once, and by a reset.
+        // Forward without delay, and close with a reset.
         let _ = stream.set_nodelay(true);
         let _ = stream.set_zero_linger();
     }
-    let mut torn = [from, to].map(|node| shared.resets[node].subscribe());
-    torn.iter_mut().for_each(watch::Receiver::mark_unchanged);
-    let [from_torn, to_torn] = &mut torn;
+    let mut resets_seen = [from, to].map(|node| shared.resets[node].subscribe());
+    resets_seen.iter_mut().for_each(watch::Receiver::mark_unchanged);
+    let [from_reset, to_reset] = &mut resets_seen;
     let ((near_in, near_out), (far_in, far_out)) = (near.into_split(), far.into_split());
-    let mut ways = JoinSet::new();
-    ways.spawn(pass(
+    let mut directions = JoinSet::new();
+    directions.spawn(pass(
         shared.clone(),
         near_in,
         far_out,
         shared.flows[from][to].subscribe(),
     ));
-    ways.spawn(pass(
+    directions.spawn(pass(
         shared.clone(),
         far_in,
         near_out,
         shared.flows[to][from].subscribe(),
     ));
-    let is_torn = tokio::select! {
-        _ = ways.join_next() => false,
-        _ = from_torn.changed() => true,
-        _ = to_torn.changed() => true,
+    let is_reset = tokio::select! {
+        _ = directions.join_next() => false,
+        _ = from_reset.changed() => true,
+        _ = to_reset.changed() => true,
     };
-    shared.reset.fetch_add(u64::from(is_torn), Ordering::Relaxed);
+    shared.reset.fetch_add(u64::from(is_reset), Ordering::Relaxed);
 }
 
-/// One direction of one connection. Reading goes on while what was read waits for its time.
+/// Forwards one direction of a connection. Reading continues while earlier chunks are delayed.
 async fn pass(shared: Arc<Shared>, from: OwnedReadHalf, to: OwnedWriteHalf, flow: watch::Receiver<Flow>) {
     let (sender, receiver) = mpsc::channel(CHUNKS_MAX);
     tokio::join!(read(from, sender), write(&shared, to, receiver, flow));
@@ -229,7 +228,7 @@ async fn write(
     }
 }
 
-/// Returns when the bytes that came at `read_at` may go on, by what the flow is meanwhile.
+/// Waits until bytes that arrived at `read_at` may be forwarded, taking changes of the flow into account.
 async fn hold(read_at: Instant, flow: &mut watch::Receiver<Flow>) {
     loop {
         let now = *flow.borrow_and_update();
@@ -252,7 +251,7 @@ fn now() -> Instant {
     Instant::now()
 }
 
-/// Which of these processes dialed `to` from `from`, two ports of this machine.
+/// The index of the process that connected from the local port `from` to the local port `to`.
 fn owner(from: u16, to: u16, processes: &[Option<u32>]) -> Option<usize> {
     let sockets = std::fs::read_to_string("/proc/net/tcp").ok()?;
     let inode = sockets.lines().find_map(|line| inode_of(line, from, to))?;
@@ -266,7 +265,7 @@ fn owner(from: u16, to: u16, processes: &[Option<u32>]) -> Option<usize> {
     processes.iter().position(|process| process.is_some_and(holds))
 }
 
-/// The inode in a line of `/proc/net/tcp`, if it is of this connection.
+/// The inode in a line of `/proc/net/tcp`, if the line describes this connection.
 fn inode_of(line: &str, from: u16, to: u16) -> Option<&str> {
     let mut fields = line.split_ascii_whitespace().skip(1);
     let port = |address: &str| u16::from_str_radix(address.split_once(':')?.1, 16).ok();
@@ -278,19 +277,19 @@ fn inode_of(line: &str, from: u16, to: u16) -> Option<&str> {
 mod tests {
     use super::*;
 
-    /// Two "nodes" in this process: the one that dials is told apart by where it dials from.
+    /// Both ends of a proxied connection from node 0, which is this process, to node 1.
     async fn pair() -> (Links, TcpStream, TcpStream) {
         let node = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let mut links = Links::bind(2).unwrap();
-        links.is_process(0, Some(std::process::id()));
+        links.set_process(0, Some(std::process::id()));
         let at = links.addresses()[1];
-        links.lead(&[node.local_addr().unwrap(); 2]);
+        links.forward_to(&[node.local_addr().unwrap(); 2]);
         let near = TcpStream::connect(at).await.unwrap();
         let (far, _) = node.accept().await.unwrap();
         (links, near, far)
     }
 
-    async fn says(from: &mut TcpStream, to: &mut TcpStream) {
+    async fn send_byte(from: &mut TcpStream, to: &mut TcpStream) {
         from.write_all(b"x").await.unwrap();
         to.read_exact(&mut [0; 1]).await.unwrap();
     }
@@ -298,21 +297,21 @@ mod tests {
     #[tokio::test]
     async fn one_direction_stalls_and_nothing_is_lost() {
         let (links, mut near, mut far) = pair().await;
-        says(&mut near, &mut far).await;
-        says(&mut far, &mut near).await;
+        send_byte(&mut near, &mut far).await;
+        send_byte(&mut far, &mut near).await;
         links.set(0, 1, Flow::Stalled);
         near.write_all(b"x").await.unwrap();
-        says(&mut far, &mut near).await;
+        send_byte(&mut far, &mut near).await;
         let mut buffer = [0; 1];
         let cut = tokio::time::timeout(Duration::from_millis(100), far.read_exact(&mut buffer));
         assert!(cut.await.is_err(), "only the other direction is open");
         links.set(0, 1, Flow::Open);
         far.read_exact(&mut buffer).await.unwrap();
-        assert_eq!(links.passed().held, 1);
+        assert_eq!(links.proxy_stats().held, 1);
     }
 
     #[tokio::test]
-    async fn what_is_late_comes_late_and_what_is_torn_ends() {
+    async fn delay_is_applied_and_reset_closes_the_connection() {
         let (links, mut near, mut far) = pair().await;
         links.set(1, 0, Flow::Late(Duration::from_millis(200)));
         let begun = now();
@@ -323,11 +322,11 @@ mod tests {
         links.reset(1);
         let ended = near.read(&mut buffer).await;
         assert!(ended.is_err() || ended.is_ok_and(|read| read == 0));
-        assert_eq!(links.passed().reset, 1);
+        assert_eq!(links.proxy_stats().reset, 1);
     }
 
     #[test]
-    fn a_stranger_has_no_connection_here() {
+    fn unknown_connection_has_no_owner() {
         let line = "   3: 0100007F:9C40 0100007F:1F90 01 00000000:00000000 00:00000000 00000000  1000        0 4711 1";
         assert_eq!(inode_of(line, 0x9c40, 0x1f90), Some("4711"));
         assert_eq!(inode_of(line, 0x1f90, 0x9c40), None);

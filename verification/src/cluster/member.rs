@@ -13,12 +13,12 @@ use tokio::process::{Child, Command};
 use super::ClusterError;
 use crate::s3client::Endpoint;
 
-/// A process that was asked to end is killed after this time: longer than it gives its clients, and than it needs to put its
-/// rows away.
+/// How long a process has to exit after SIGTERM before it is killed. This exceeds the time that it needs to drain its
+/// clients and close its row store.
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
-/// How many lines of a log are shown when its process is in trouble.
-const LAST_WORDS_LINES: usize = 20;
+/// The number of log lines in an error about a process.
+const LOG_TAIL_LINES: usize = 20;
 
 /// A process that can be started any number of times, always with the same arguments.
 #[derive(Debug)]
@@ -51,7 +51,7 @@ impl Member {
         }
     }
 
-    /// From the next start on, these variables are in its environment.
+    /// Sets the environment variables for all later starts.
     pub(crate) fn set_environment(&mut self, environment: Vec<(String, String)>) {
         self.environment = environment;
     }
@@ -61,12 +61,12 @@ impl Member {
         self.arguments.extend(arguments.iter().map(OsString::from));
     }
 
-    /// From the next start on, it is this program. Returns the one before.
+    /// Sets the binary for all later starts, and returns the previous one.
     pub(super) fn set_binary(&mut self, binary: PathBuf) -> PathBuf {
         std::mem::replace(&mut self.binary, binary)
     }
 
-    /// Asks the process to end, and waits until it is gone. One that does not end is killed, which is an error.
+    /// Sends SIGTERM, and waits for the process to exit. If it does not, it is killed and an error is returned.
     pub(super) async fn stop(&mut self) -> Result<(), ClusterError> {
         self.stop_within(STOP_TIMEOUT).await
     }
@@ -81,12 +81,12 @@ impl Member {
             return Err(ClusterError::Stuck {
                 name: self.name.clone(),
                 limit,
-                log: self.last_words(),
+                log: self.log_tail(),
             });
         };
         self.child = None;
         let ended = ended.map_err(|source| ClusterError::Io {
-            what: "waiting for the end of a process",
+            what: "waiting for a process to exit",
             source,
         })?;
         match ended.success() {
@@ -94,7 +94,7 @@ impl Member {
             false => Err(ClusterError::Ended {
                 name: self.name.clone(),
                 status: ended.to_string(),
-                log: self.last_words(),
+                log: self.log_tail(),
             }),
         }
     }
@@ -111,7 +111,7 @@ impl Member {
         self.child.as_ref().and_then(Child::id)
     }
 
-    /// Starts the process; its output goes to the end of its log.
+    /// Starts the process, and appends its output to its log.
     pub(crate) fn start(&mut self) -> Result<(), ClusterError> {
         let log = self.open_log().map_err(|source| ClusterError::Io {
             what: "opening a log",
@@ -151,7 +151,7 @@ impl Member {
         OpenOptions::new().create(true).append(true).open(&self.log)
     }
 
-    /// `kill -9`, and waits until it is gone.
+    /// Sends SIGKILL, and waits for the process to exit.
     pub(super) async fn kill(&mut self) -> Result<(), ClusterError> {
         match self.child.take() {
             Some(mut child) => child.kill().await.map_err(|source| ClusterError::Io {
@@ -175,31 +175,31 @@ impl Member {
         })
     }
 
-    /// An error when the process ended although nobody killed it.
+    /// Fails if the process has exited unexpectedly.
     pub(crate) fn check_alive(&mut self) -> Result<(), ClusterError> {
         let Some(child) = &mut self.child else { return Ok(()) };
         match child.try_wait().map_err(|source| ClusterError::Io {
-            what: "looking after a process",
+            what: "checking a process",
             source,
         })? {
             None => Ok(()),
             Some(status) => Err(ClusterError::Ended {
                 name: self.name.clone(),
                 status: status.to_string(),
-                log: self.last_words(),
+                log: self.log_tail(),
             }),
         }
     }
 
-    /// All that it logged.
-    pub(super) fn words(&self) -> String {
+    /// The complete log.
+    pub(super) fn read_log(&self) -> String {
         std::fs::read_to_string(&self.log).unwrap_or_default()
     }
 
-    pub(crate) fn last_words(&self) -> String {
-        let text = self.words();
+    pub(crate) fn log_tail(&self) -> String {
+        let text = self.read_log();
         let lines: Vec<&str> = text.lines().collect();
-        lines[lines.len().saturating_sub(LAST_WORDS_LINES)..].join("\n")
+        lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join("\n")
     }
 }
 
@@ -208,7 +208,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_process_that_does_not_end_is_killed_and_its_last_words_told() {
+    async fn process_that_ignores_sigterm_is_killed_and_its_log_reported() {
         let home = tempfile::tempdir().unwrap();
         let script = "trap '' TERM; echo deaf; exec tail -f /dev/null";
         let arguments = vec!["-c".into(), script.into()];
@@ -220,7 +220,7 @@ mod tests {
             Vec::new(),
         );
         member.start().unwrap();
-        while !member.words().contains("deaf") {
+        while !member.read_log().contains("deaf") {
             tokio::task::yield_now().await;
         }
         let error = member

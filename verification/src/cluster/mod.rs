@@ -1,4 +1,5 @@
-//! Real `trellis` processes in a folder of their own, to be killed, paused, cut off and started again.
+//! A cluster of real `trellis` processes in a dedicated directory, which can be killed, paused, partitioned and
+//! restarted.
 
 mod configuration;
 mod copies;
@@ -15,83 +16,83 @@ use std::time::Duration;
 
 use crate::clock::Clock;
 use crate::s3client::{Credentials, CredentialsError, Endpoint, Target, health};
-pub use copies::Truth;
+pub use copies::ReplicaComparison;
 use disks::SmallDisk;
 pub use disks::namespace;
-pub use faults::{CLOCK_SKEW_VARIABLE, Replaced, Visitor, all_know, knows};
+pub use faults::{CLOCK_SKEW_VARIABLE, DepartedNode, Replaced, all_binaries_contain, binary_contains};
 pub(crate) use launch::free_ports;
-pub use launch::{Disks, Fittings, Launch, Shape, Traces, Wiring};
+pub use launch::{Disks, Harness, Launch, Shape, Traces, Wiring};
 pub(crate) use links::Links;
-pub use links::{Flow, Passed};
+pub use links::{Flow, ProxyStats};
 pub(crate) use member::Member;
 
 /// How long a started process may take until it serves.
 pub const READY_TIMEOUT_MS: u64 = 30_000;
-/// How often it is asked.
+/// The interval between readiness checks.
 const READY_POLL_MS: u64 = 25;
-/// How long one question may take.
+/// The timeout of one health check.
 const HEALTH_TIMEOUT_MS: u64 = 1_000;
 
-/// What can go wrong with the processes themselves, apart from what they answer.
+/// A failure of the processes themselves, as opposed to a wrong response.
 #[derive(Debug, thiserror::Error)]
 pub enum ClusterError {
-    /// The folder or a process cannot be handled; the cluster is in an unknown state.
+    /// An operation on a file or a process failed. The state of the cluster is unknown.
     #[error("{what}: {source}")]
     Io {
-        /// What was being done.
+        /// The operation.
         what: &'static str,
-        /// Why it failed.
+        /// The cause.
         source: io::Error,
     },
-    /// A process ended by itself; its log says why.
-    #[error("{name} ended by itself ({status}); its last words:\n{log}")]
+    /// A process exited unexpectedly or with an error.
+    #[error("{name} exited ({status}); the end of its log:\n{log}")]
     Ended {
-        /// Which one.
+        /// The name of the process.
         name: String,
-        /// How.
+        /// Its exit status.
         status: String,
         /// The end of its log.
         log: String,
     },
-    /// A process did not end when it was asked to, and was killed.
-    #[error("{name} did not end within {limit:?} after SIGTERM, and was killed; its last words:\n{log}")]
+    /// A process did not exit after SIGTERM, and was killed.
+    #[error("{name} did not exit within {limit:?} after SIGTERM, and was killed; the end of its log:\n{log}")]
     Stuck {
-        /// Which one.
+        /// The name of the process.
         name: String,
-        /// How long it had.
+        /// The timeout.
         limit: Duration,
         /// The end of its log.
         log: String,
     },
-    /// Something else failed while a node was harmed. What runs still, runs on.
-    #[error("after {done}, of which the last ({harm}) was to node {node}: {source}")]
+    /// Another error occurred during fault injection. The remaining processes keep running.
+    #[error("after {done}; the last fault ({harm}) affected node {node}: {source}")]
     Harmed {
-        /// The last harm.
+        /// The last fault.
         harm: String,
-        /// Whom it befell.
+        /// The node that it affected.
         node: usize,
-        /// All harms so far.
+        /// All faults so far.
         done: String,
-        /// What failed.
+        /// The error.
         source: Box<ClusterError>,
     },
-    /// A process runs but does not serve; it goes on running.
-    #[error("{name} does not serve {READY_TIMEOUT_MS} ms after its start; its last words:\n{log}")]
+    /// A process did not become ready in time. It keeps running.
+    #[error("{name} is not ready {READY_TIMEOUT_MS} ms after its start; the end of its log:\n{log}")]
     NotReady {
-        /// Which one.
+        /// The name of the process.
         name: String,
         /// The end of its log.
         log: String,
     },
-    /// The processes serve, but did not say with which keys.
+    /// The processes are serving, but their credentials cannot be read.
     #[error(transparent)]
     Credentials(#[from] CredentialsError),
-    /// The file of endpoints does not name one for every node.
-    #[error("{0} does not name an endpoint for every node")]
+    /// The endpoints file does not list an endpoint for every node.
+    #[error("{0} does not list an endpoint for every node")]
     Endpoints(PathBuf),
 }
 
-/// A running cluster. Dropping it kills its processes; the folder is the caller's.
+/// A running cluster. Dropping it kills its processes; the caller removes its directory.
 #[derive(Debug)]
 pub struct Cluster {
     launch: Launch,
@@ -99,13 +100,14 @@ pub struct Cluster {
     target: Target,
     /// The K2V endpoint of each node, if the cluster was started with K2V.
     k2v_endpoints: Vec<Endpoint>,
-    /// The proxies between them, if there are any.
+    /// The proxies between the nodes, if there are any.
     links: Option<Links>,
-    /// The small disks that they are on, if they are; after the members, which use them.
+    /// The small disks, if there are any. Declared after the members, so that they are unmounted after those are
+    /// killed.
     disks: Vec<SmallDisk>,
-    /// How many identities each server had before this one.
+    /// How often each server has been replaced.
     replaced: Vec<usize>,
-    /// The version of the program that each process does not run now, if there are two.
+    /// The binary that each process is currently not running, if there are two versions.
     other_binaries: Vec<Option<PathBuf>>,
 }
 
@@ -130,7 +132,7 @@ impl Cluster {
         for (number, member) in members.iter_mut().enumerate() {
             member.start()?;
             if let Some(links) = &links {
-                links.is_process(number, member.process_id());
+                links.set_process(number, member.process_id());
             }
         }
         for member in &mut members {
@@ -140,7 +142,7 @@ impl Cluster {
             launch: launch.clone(),
             target: target(launch, &members)?,
             replaced: vec![0; members.len()],
-            other_binaries: vec![launch.fittings.other_binary.clone(); members.len()],
+            other_binaries: vec![launch.harness.other_binary.clone(); members.len()],
             k2v_endpoints,
             members,
             links,
@@ -148,7 +150,7 @@ impl Cluster {
         })
     }
 
-    /// Where clients go.
+    /// The endpoints and credentials for clients.
     pub fn target(&self) -> &Target {
         &self.target
     }
@@ -157,43 +159,43 @@ impl Cluster {
         &self.k2v_endpoints
     }
 
-    /// How many processes there are.
+    /// The number of processes.
     pub fn len(&self) -> usize {
         self.members.len()
     }
 
-    /// Whether there are none.
+    /// Whether there are no processes.
     pub fn is_empty(&self) -> bool {
         self.members.is_empty()
     }
 
-    /// The process ids of those that run.
+    /// The IDs of the running processes.
     pub fn process_ids(&self) -> Vec<u32> {
         self.members.iter().filter_map(Member::process_id).collect()
     }
 
-    /// `kill -9` of one process; returns when it is gone.
+    /// Sends SIGKILL to one process, and waits for it to exit.
     pub async fn kill(&mut self, member: usize) -> Result<(), ClusterError> {
-        self.note_process(member, None);
+        self.record_process(member, None);
         self.members[member].kill().await
     }
 
-    /// Stops one process with `SIGTERM`; returns when it is gone.
+    /// Sends SIGTERM to one process, and waits for it to exit.
     pub async fn stop(&mut self, member: usize) -> Result<(), ClusterError> {
-        self.note_process(member, None);
+        self.record_process(member, None);
         self.members[member].stop().await
     }
 
     /// Starts a killed process again.
     pub fn start_again(&mut self, member: usize) -> Result<(), ClusterError> {
         self.members[member].start()?;
-        self.note_process(member, self.members[member].process_id());
+        self.record_process(member, self.members[member].process_id());
         Ok(())
     }
 
-    /// Stops a process in an orderly way, and starts the same program in its other version on what it left.
+    /// Stops a process gracefully, and restarts it on the same data with the other version of the binary.
     pub async fn exchange(&mut self, member: usize) -> Result<(), ClusterError> {
-        self.note_process(member, None);
+        self.record_process(member, None);
         self.members[member].stop().await?;
         if let Some(other) = self.other_binaries[member].take() {
             self.other_binaries[member] = Some(self.members[member].set_binary(other));
@@ -216,16 +218,16 @@ impl Cluster {
 
     /// Everything that a process has logged.
     pub(crate) fn log(&self, member: usize) -> String {
-        self.members[member].words()
+        self.members[member].read_log()
     }
 
-    fn note_process(&self, member: usize, process: Option<u32>) {
+    fn record_process(&self, member: usize, process: Option<u32>) {
         if let Some(links) = &self.links {
-            links.is_process(member, process);
+            links.set_process(member, process);
         }
     }
 
-    /// What a process says of its health: whether it serves, and why not.
+    /// Whether a process reports that it is serving, and the body of its `/health` response.
     pub async fn health(&self, member: usize) -> Option<(bool, String)> {
         health_of(&self.members[member]).await
     }
@@ -235,18 +237,18 @@ impl Cluster {
         wait_until_ready(&mut self.members[member]).await
     }
 
-    /// Stops a process in its tracks: it is alive, and silent.
+    /// Pauses a process with SIGSTOP, so that it is alive but unresponsive.
     pub fn pause(&self, member: usize) -> Result<(), ClusterError> {
         self.members[member].signal(rustix::process::Signal::STOP)
     }
 
-    /// Lets a paused process go on.
+    /// Resumes a paused process.
     pub fn resume(&self, member: usize) -> Result<(), ClusterError> {
         self.members[member].signal(rustix::process::Signal::CONT)
     }
 }
 
-/// Polls `/health` of every endpoint of a process, within a bound.
+/// Polls `/health` on every endpoint of a process, until it succeeds or the timeout expires.
 async fn wait_until_ready(member: &mut Member) -> Result<(), ClusterError> {
     let (clock, limit) = (Clock::start(), Duration::from_millis(READY_TIMEOUT_MS));
     for endpoint in member.endpoints().to_vec() {
@@ -255,7 +257,7 @@ async fn wait_until_ready(member: &mut Member) -> Result<(), ClusterError> {
             if clock.elapsed() > limit {
                 return Err(ClusterError::NotReady {
                     name: member.name().to_owned(),
-                    log: member.last_words(),
+                    log: member.log_tail(),
                 });
             }
             tokio::time::sleep(Duration::from_millis(READY_POLL_MS)).await;
@@ -277,7 +279,7 @@ async fn health_of(member: &Member) -> Option<(bool, String)> {
     Some((status.is_success(), text))
 }
 
-/// An error of the operating system, with what was being done.
+/// Wraps an I/O error with the operation that failed.
 fn io_error(what: &'static str) -> impl Fn(io::Error) -> ClusterError + Copy {
     move |source| ClusterError::Io { what, source }
 }
@@ -301,7 +303,7 @@ fn target(launch: &Launch, members: &[Member]) -> Result<Target, ClusterError> {
     })
 }
 
-/// A target that is running already, described by an environment file.
+/// A store that is already running, described by an environment file.
 pub fn attach(environment: &Path) -> Result<Target, ClusterError> {
     let endpoints = Credentials::endpoints(environment)?;
     Ok(Target {

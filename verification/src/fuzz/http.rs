@@ -1,4 +1,4 @@
-//! The front door as a whole: bytes of a connection, and requests that are signed as they should be.
+//! Fuzzes the complete S3 server, with raw bytes on a connection and with correctly signed requests.
 
 use std::sync::Arc;
 
@@ -7,19 +7,19 @@ use percent_encoding::percent_decode_str;
 use time::OffsetDateTime;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 use tokio::runtime::{Builder, Runtime};
-use trellis_s3api::front::{FrontDoor, FrontDoorConfig, WallTime};
+use trellis_s3api::front::{S3Server, S3ServerConfig, WallTime};
 use trellis_s3api::store::memory::MemoryStore;
 
 use crate::s3client::Credentials;
 use crate::s3client::sign::{Unsigned, sign};
 use crate::s3client::transport::Payload;
 
-/// The clock of the server stands still here.
+/// The fixed time of the server's clock.
 const NOW_SECONDS: i64 = 1_369_353_600;
 const KEY: &str = "KEY";
 const SECRET: &str = "SECRET";
-/// Headers that say where a request ends, or that are signed anyway.
-const OURS: [&str; 7] = [
+/// Headers that are removed from the input, because they control framing or are generated when signing.
+const GENERATED_HEADERS: [&str; 7] = [
     "authorization",
     "connection",
     "content-length",
@@ -29,65 +29,66 @@ const OURS: [&str; 7] = [
     "upgrade",
 ];
 
-/// What a client does once everything is sent.
+/// What the client does after it has sent its bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum ThenIt {
-    /// Closes its half: to the server it may have gone away, and then it gets no answer.
-    HangsUp,
-    /// Waits for the end, which comes with the answer or with a limit of the server.
-    Listens,
+enum AfterSending {
+    /// Closes its half of the connection. The server may treat that as a disconnect and not respond.
+    Disconnect,
+    /// Waits until the server closes the connection, after its response or when it reaches a limit.
+    Wait,
 }
 
-/// What came back from one connection.
-fn exchange(runtime: &Runtime, door: &FrontDoor<MemoryStore>, sent: &[u8], then_it: ThenIt) -> Vec<u8> {
+/// Sends bytes on one connection, and returns the bytes that were received.
+fn exchange(runtime: &Runtime, server: &S3Server<MemoryStore>, sent: &[u8], after_sending: AfterSending) -> Vec<u8> {
     let (mut here, there) = duplex(1 << 20);
     let talk = async move {
-        let mut heard = Vec::new();
-        // The server may have heard enough before the end.
+        let mut received = Vec::new();
+        // The server may close the connection before it has read everything.
         let _ = here.write_all(sent).await;
-        if then_it == ThenIt::HangsUp {
+        if after_sending == AfterSending::Disconnect {
             let _ = here.shutdown().await;
         }
-        let _ = here.read_to_end(&mut heard).await;
-        heard
+        let _ = here.read_to_end(&mut received).await;
+        received
     };
-    let serve = door.serve_connection(there, std::future::pending());
+    let serve = server.serve_connection(there, std::future::pending());
     runtime.block_on(join(talk, serve)).0
 }
 
 fn runtime() -> Runtime {
     let runtime = Builder::new_current_thread().enable_time().start_paused(true).build();
-    runtime.expect("a runtime without IO needs nothing of the system")
+    runtime.expect("a runtime without I/O cannot fail to build")
 }
 
-fn door() -> FrontDoor<MemoryStore> {
-    let config = FrontDoorConfig {
+fn server() -> S3Server<MemoryStore> {
+    let config = S3ServerConfig {
         clock: Arc::new(|| WallTime::from_seconds(NOW_SECONDS)),
-        ..FrontDoorConfig::default()
+        ..S3ServerConfig::default()
     };
-    FrontDoor::new(MemoryStore::new().with_key(KEY, SECRET), config)
+    S3Server::new(MemoryStore::new().with_key(KEY, SECRET), config)
 }
 
-/// What anybody may send.
+/// Sends arbitrary bytes, as an unauthenticated client can.
 pub(super) fn connections(data: &[u8]) {
-    exchange(&runtime(), &door(), data, ThenIt::HangsUp);
+    exchange(&runtime(), &server(), data, AfterSending::Disconnect);
 }
 
-/// Requests, separated by lines of one dash: method and target, headers, an empty line, a body. Each is signed. `ID` in a
-/// target stands for the upload that was answered last. A body comes in chunks if a header announces a trailer.
+/// Signs and sends requests that are separated by lines with a single dash. A request consists of the method and
+/// target, headers, an empty line and a body. `ID` stands for the last upload ID that was returned. The body is chunked
+/// if a header announces a trailer.
 pub(super) fn requests(data: &[u8]) {
-    let (runtime, door) = (runtime(), door());
+    let (runtime, server) = (runtime(), server());
     let mut upload = String::new();
     let setup: [&[u8]; 3] = [b"PUT /bkt", b"PUT /bkt/k\n\nhello", b"POST /bkt/k?uploads"];
     for request in setup.into_iter().chain(split(data)) {
         let Some(signed) = signed(request, &upload) else { return };
-        let answer = exchange(&runtime, &door, &signed, ThenIt::Listens);
-        let answer = String::from_utf8_lossy(&answer);
+        let response = exchange(&runtime, &server, &signed, AfterSending::Wait);
+        let response = String::from_utf8_lossy(&response);
         assert!(
-            !answer.starts_with("HTTP/1.1 500"),
-            "a request is never our fault: {answer}"
+            !response.starts_with("HTTP/1.1 500"),
+            "no request may cause an internal error: {response}"
         );
-        if let Some(id) = answer
+        if let Some(id) = response
             .split("<UploadId>")
             .nth(1)
             .and_then(|rest| rest.split('<').next())
@@ -109,7 +110,7 @@ fn split(data: &[u8]) -> impl Iterator<Item = &[u8]> {
     requests.take(REQUESTS_MAX)
 }
 
-/// The bytes of a request with a good signature; nothing if one cannot be signed.
+/// The bytes of a correctly signed request, or `None` if the input cannot be signed.
 fn signed(request: &[u8], upload: &str) -> Option<Vec<u8>> {
     let end = request.windows(2).position(|window| window == b"\n\n");
     let (head, body) = end.map_or((request, &b""[..]), |end| (&request[..end], &request[end + 2..]));
@@ -119,7 +120,7 @@ fn signed(request: &[u8], upload: &str) -> Option<Vec<u8>> {
     let mut headers: Vec<(String, String)> = lines
         .filter_map(|line| line.split_once(':'))
         .map(|(name, value)| (name.to_ascii_lowercase(), value.trim().to_owned()))
-        .filter(|(name, _)| !OURS.contains(&name.as_str()) && !name.starts_with("x-amz-content-sha"))
+        .filter(|(name, _)| !GENERATED_HEADERS.contains(&name.as_str()) && !name.starts_with("x-amz-content-sha"))
         .collect();
     headers.push(("host".to_owned(), "localhost".to_owned()));
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
@@ -140,13 +141,13 @@ fn signed(request: &[u8], upload: &str) -> Option<Vec<u8>> {
             false => Payload::Unsigned,
         },
     };
-    let who = Credentials {
+    let credentials = Credentials {
         access_key_id: KEY.to_owned(),
         secret_access_key: SECRET.to_owned(),
         region: "us-east-1".to_owned(),
     };
     let at = OffsetDateTime::from_unix_timestamp(NOW_SECONDS).ok()?;
-    let added = sign(&unsigned, &who, at);
+    let added = sign(&unsigned, &credentials, at);
     let mut text = format!(
         "{method} {target} HTTP/1.1\r\nconnection: close\r\ncontent-length: {}\r\n",
         body.len()
@@ -166,8 +167,8 @@ mod tests {
                            5\r\nhello\r\n0\r\nx-amz-checksum-crc32:SUM\r\n\r\n";
 
     #[test]
-    fn signatures_are_taken_for_good() {
-        let (runtime, door) = (runtime(), door());
+    fn server_accepts_the_generated_signatures() {
+        let (runtime, server) = (runtime(), server());
         for (request, status) in [
             ("PUT /bkt", "200"),
             (
@@ -179,14 +180,17 @@ mod tests {
             (&CHUNKED.replace("SUM", "AAAAAA=="), "400"),
             ("GET /bkt/c", "404"),
         ] {
-            let answer = exchange(
+            let response = exchange(
                 &runtime,
-                &door,
+                &server,
                 &signed(request.as_bytes(), "").unwrap(),
-                ThenIt::Listens,
+                AfterSending::Wait,
             );
-            let answer = String::from_utf8_lossy(&answer);
-            assert!(answer.starts_with(&format!("HTTP/1.1 {status}")), "{request}: {answer}");
+            let response = String::from_utf8_lossy(&response);
+            assert!(
+                response.starts_with(&format!("HTTP/1.1 {status}")),
+                "{request}: {response}"
+            );
         }
     }
 }

@@ -1,10 +1,11 @@
-//! Everything that reads what others wrote, fed with bytes that nobody wrote.
+//! Fuzz targets for every parser of external or stored data.
 //!
-//! A [`Target`] takes any bytes and panics if a reader does: on the way it also holds the reader to its laws, as that what
-//! is read and written again is read as the same. Inputs are the files of `verification/fuzz/corpus`, valid messages that
-//! the program makes itself, so that they never grow old, and what [`mutate`] makes of both. `tests/checks/fuzz.rs` runs a
-//! bounded number under one seed; `trellis-fuzz` goes on as long as one likes, and `verification/fuzz` is for coverage-
-//! guided runs with `cargo fuzz`.
+//! A [`Target`] accepts any bytes, and panics if its parser panics or violates a property, such as that a value
+//! survives a round trip. The inputs are the files in `verification/fuzz/corpus`, valid messages that are generated at
+//! run time so that they stay current, and [mutations](mutate) of both.
+//!
+//! `tests/checks/fuzz.rs` runs a bounded number of inputs with a fixed seed, `trellis-fuzz` runs any number, and
+//! `verification/fuzz` provides coverage-guided runs with `cargo fuzz`.
 
 mod http;
 pub mod mutate;
@@ -15,14 +16,14 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// A reader, or several of the same kind of bytes.
+/// A parser, or several parsers of the same kind of input.
 #[derive(Clone, Copy)]
 pub struct Target {
-    /// Its name, and that of its folder in the corpus.
+    /// Its name, which is also that of its directory in the corpus.
     pub name: &'static str,
-    /// Feeds it; panics if it does what it must not.
+    /// Runs one input, and panics if the parser misbehaves.
     pub feed: fn(&[u8]),
-    /// Valid inputs.
+    /// Generates valid inputs.
     samples: fn() -> Vec<Vec<u8>>,
 }
 
@@ -30,7 +31,7 @@ const fn target(name: &'static str, feed: fn(&[u8]), samples: fn() -> Vec<Vec<u8
     Target { name, feed, samples }
 }
 
-/// All there are.
+/// All fuzz targets.
 pub const TARGETS: [Target; 21] = [
     target("hellos", trellis_node::testing::fuzzing::hellos, Vec::new),
     target("frames", trellis_node::testing::fuzzing::frames, samples::frames),
@@ -60,12 +61,12 @@ pub const TARGETS: [Target; 21] = [
 ];
 
 impl Target {
-    /// The target of this name.
+    /// The target with this name.
     pub fn find(name: &str) -> Option<Target> {
         TARGETS.into_iter().find(|target| target.name == name)
     }
 
-    /// What to begin with: its samples and its files.
+    /// The initial inputs: the generated samples and the corpus files.
     pub fn seeds(&self) -> io::Result<Vec<Vec<u8>>> {
         let mut seeds = (self.samples)();
         for file in self.files()? {
@@ -85,7 +86,7 @@ impl Target {
     }
 }
 
-/// The folder with a folder for each target.
+/// The corpus, which has a subdirectory for each target.
 pub fn corpus() -> PathBuf {
     repository().join("verification/fuzz/corpus")
 }

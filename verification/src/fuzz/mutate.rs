@@ -1,19 +1,19 @@
-//! Inputs made of other inputs.
+//! Random mutations of fuzz inputs.
 
 use fastrand::Rng;
 
-/// No input grows beyond this.
+/// The maximum size of a mutated input.
 pub const INPUT_MAX_BYTES: usize = 64 << 10;
 
-/// Bytes on which readers go wrong: ends of ranges, signs, what separates and what ends.
-const ODD_BYTES: [u8; 16] = *b"\x00\x01\x7f\x80\xff\n\r\t /%&=;<\"";
-/// Lengths on which readers go wrong, as they stand in messages.
-const ODD_LENGTHS: [&[u8]; 6] = [
+/// Bytes that tend to break parsers: boundary values, sign bits, separators and terminators.
+const SPECIAL_BYTES: [u8; 16] = *b"\x00\x01\x7f\x80\xff\n\r\t /%&=;<\"";
+/// Encoded lengths that tend to break parsers.
+const SPECIAL_LENGTHS: [&[u8]; 6] = [
     &[0xff; 4],
     &[0xff, 0xff, 0xff, 0x7f],
     &[0, 0, 0, 0x80],
     &[0xff; 8],
-    // Variable-length numbers: the greatest of 32 and of 64 bits.
+    // The largest 32-bit and 64-bit varints.
     &[0xff, 0xff, 0xff, 0xff, 0x0f],
     &[0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01],
 ];
@@ -36,12 +36,12 @@ fn change(input: &mut Vec<u8>, seeds: &[Vec<u8>], rng: &mut Rng) {
         1 => flip(input, at, rng.u8(..)),
         2 => input.truncate(at),
         3 => drop(input.drain(range)),
-        4 => put(input, at, rng.choice(&ODD_BYTES).map_or(&[], std::slice::from_ref)),
-        5 => put(input, at, rng.choice(ODD_LENGTHS).unwrap_or_default()),
+        4 => put(input, at, rng.choice(&SPECIAL_BYTES).map_or(&[], std::slice::from_ref)),
+        5 => put(input, at, rng.choice(SPECIAL_LENGTHS).unwrap_or_default()),
         6 => {
-            // The same once more, as often as may be.
-            let piece = input[range].repeat(rng.usize(1..=64));
-            put(input, at, &piece);
+            // Repeat a range up to 64 times.
+            let chunk = input[range].repeat(rng.usize(1..=64));
+            put(input, at, &chunk);
         }
         _ => {
             let other = rng.choice(seeds).map_or(&[][..], Vec::as_slice);
@@ -58,9 +58,9 @@ fn flip(input: &mut [u8], at: usize, bits: u8) {
     }
 }
 
-/// In between, or over what is there.
-fn put(input: &mut Vec<u8>, at: usize, piece: &[u8]) {
-    let over = if piece.len().is_multiple_of(2) { piece.len() } else { 0 };
+/// Overwrites the input with `chunk` if its length is even, and otherwise inserts it.
+fn put(input: &mut Vec<u8>, at: usize, chunk: &[u8]) {
+    let over = if chunk.len().is_multiple_of(2) { chunk.len() } else { 0 };
     let end = (at + over).min(input.len());
-    input.splice(at..end, piece.iter().copied());
+    input.splice(at..end, chunk.iter().copied());
 }

@@ -1,4 +1,4 @@
-//! Readers that have entry points of their own.
+//! Fuzz targets for parsers that are public, and therefore need no special entry point in their crate.
 
 use std::collections::BTreeSet;
 
@@ -9,8 +9,8 @@ use trellis_node::admin::{NewBucket, NewKeyName, NewNode};
 use trellis_node::cluster::decode;
 use trellis_node::folder::NodeName;
 use trellis_node::link::PeerId;
-use trellis_node::membership::{Book, Contact, Written};
-use trellis_node::testing::fuzzing::{comes_back, comes_back_as_json};
+use trellis_node::membership::{AddressBook, Contact, StoredContacts};
+use trellis_node::testing::fuzzing::{check_json_round_trip, check_round_trip};
 use trellis_spec::layout::{Knowledge, Layout};
 use trellis_spec::register::Cell;
 use trellis_spec::row::{BlockName, BlockReference, Row};
@@ -18,18 +18,18 @@ use trellis_spec::row::{BlockName, BlockReference, Row};
 use super::samples::{all_layouts, names};
 use crate::history::{check, file};
 
-/// Operations of a history that are checked; the search may need time that grows with them.
+/// Longer histories are only parsed, because the time to check them can grow quickly with their length.
 const HISTORY_MAX_OPERATIONS: usize = 64;
 
 /// A stored row, or a reference to a block.
 pub(super) fn rows(data: &[u8]) {
-    comes_back::<Cell<Row>>(data);
-    comes_back::<BlockReference>(data);
+    check_round_trip::<Cell<Row>>(data);
+    check_round_trip::<BlockReference>(data);
 }
 
-/// A layout that a peer tells of. It is looked at from all sides, as a node does before it knows what to think of it.
+/// A layout from a peer. It is queried in every way that a node may use before it has validated the layout.
 pub(super) fn layouts(data: &[u8]) {
-    comes_back::<Layout>(data);
+    check_round_trip::<Layout>(data);
     let Ok(layout) = decode::<Layout>(data) else { return };
     let _ = layout.check(None);
     let again = layout.clone();
@@ -46,16 +46,16 @@ pub(super) fn layouts(data: &[u8]) {
     let _ = knowledge.learn(again);
 }
 
-/// What operators send, and the file of staged changes. What can be staged is made a layout.
+/// Requests to the admin API, and the file of staged changes. A layout is computed from any changes that can be staged.
 pub(super) fn orders(data: &[u8]) {
-    let _ = comes_back_as_json::<Apply>(data);
-    let _ = comes_back_as_json::<Force>(data);
-    let _ = comes_back_as_json::<NewNode>(data);
-    let _ = comes_back_as_json::<NewKeyName>(data);
-    let _ = comes_back_as_json::<NewBucket>(data);
+    let _ = check_json_round_trip::<Apply>(data);
+    let _ = check_json_round_trip::<Force>(data);
+    let _ = check_json_round_trip::<NewNode>(data);
+    let _ = check_json_round_trip::<NewKeyName>(data);
+    let _ = check_json_round_trip::<NewBucket>(data);
     let [newest, ..] = all_layouts();
-    let mut staged = comes_back_as_json::<Staged>(data).unwrap_or_default();
-    if let Some(change) = comes_back_as_json::<Change>(data)
+    let mut staged = check_json_round_trip::<Staged>(data).unwrap_or_default();
+    if let Some(change) = check_json_round_trip::<Change>(data)
         && let Err(error) = staged.take(&newest, &names(&newest), &BTreeSet::new(), change)
     {
         assert!(!error.to_string().is_empty());
@@ -66,9 +66,9 @@ pub(super) fn orders(data: &[u8]) {
     }
 }
 
-/// What is remembered of other nodes, as JSON or as a message, and the names that people write.
+/// The address book as JSON or as a message, and the text forms of node IDs and block hashes.
 pub(super) fn contacts(data: &[u8]) {
-    comes_back::<Contact>(data);
+    check_round_trip::<Contact>(data);
     let text = String::from_utf8_lossy(data);
     if let Ok(name) = text.trim().parse::<NodeName>() {
         assert_eq!(name.to_string().parse(), Ok(name));
@@ -76,21 +76,21 @@ pub(super) fn contacts(data: &[u8]) {
     if let Some(name) = BlockName::parse(text.trim()) {
         assert_eq!(name.to_string(), text.trim());
     }
-    let Ok(written) = serde_json::from_slice::<Written>(data) else {
+    let Ok(written) = serde_json::from_slice::<StoredContacts>(data) else {
         return;
     };
     let name = NodeName {
         key: PeerId([1; 32]),
         disk: [1; 16],
     };
-    let open = |written| Book::open(written, name, Vec::new(), "host".to_owned(), Vec::new());
+    let open = |written| AddressBook::open(written, name, Vec::new(), "host".to_owned(), Vec::new());
     let book = open(written);
     let again = open(book.written());
     assert_eq!((again.written(), again.digest()), (book.written(), book.digest()));
     assert_eq!(again.known(), book.known());
 }
 
-/// A file of a trace.
+/// A trace file.
 pub(super) fn traces(data: &[u8]) {
     let part = Part::named("0000000000000001-0000000001.trace".to_owned(), data.to_vec());
     assert!(!replay([part]).to_string().is_empty());
@@ -104,7 +104,7 @@ pub(super) fn scenarios(data: &[u8]) {
     let Ok(scenario) = serde_json::from_slice::<Scenario>(data) else {
         return;
     };
-    let json = serde_json::to_vec(&scenario).expect("a scenario has only texts as keys");
+    let json = serde_json::to_vec(&scenario).expect("a scenario has only string keys");
     assert_eq!(serde_json::from_slice::<Scenario>(&json).ok().as_ref(), Some(&scenario));
     if let Err(error) = scenario.replay() {
         assert!(!error.to_string().is_empty());

@@ -1,4 +1,4 @@
-//! Valid messages, made by the program that reads them.
+//! Valid inputs for the fuzz targets, generated with the encoders of the current version.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -13,10 +13,10 @@ use trellis_node::cluster::encode;
 use trellis_node::config::Redundancy;
 use trellis_node::folder::NodeName;
 use trellis_node::link::PeerId;
-use trellis_node::membership::{Book, Hint, Written};
-use trellis_node::testing::fuzzing::{Choices, answer_about_layouts, question_about_layouts};
-use trellis_spec::layout::{Layout, Member, Partition, Wanted, initial, successor};
-use trellis_spec::peer::{Answer, Envelope};
+use trellis_node::membership::{AddressBook, Hint, StoredContacts};
+use trellis_node::testing::fuzzing::{Choices, layout_reply, layout_request};
+use trellis_spec::layout::{Layout, LayoutRequirements, Member, Partition, initial, successor};
+use trellis_spec::peer::{CallReply, Envelope};
 use trellis_spec::register::Cell;
 use trellis_spec::row::{BlockName, BlockReference, Row};
 use trellis_spec::trace::MAGIC;
@@ -24,15 +24,15 @@ use trellis_spec::trace::MAGIC;
 use super::repository;
 use crate::simulation::{Scale, Setup, run_recorded};
 
-/// Bytes of a trace that are mutated; a whole one is much longer.
+/// The maximum size of a trace sample. A complete trace is much longer.
 const TRACE_MAX_BYTES: usize = 8 << 10;
 
 fn encoded<T: Serialize>(values: impl IntoIterator<Item = T>) -> Vec<Vec<u8>> {
     values.into_iter().map(|value| encode(&value).to_vec()).collect()
 }
 
-/// Values that nobody chose, as they are written: so each kind of message is among them that there is.
-fn made(make: impl Fn(&mut Choices) -> Vec<u8>) -> Vec<Vec<u8>> {
+/// Arbitrary encoded values, so that the samples cover every kind of message.
+fn generate(make: impl Fn(&mut Choices) -> Vec<u8>) -> Vec<Vec<u8>> {
     const VALUES: usize = 50;
     const CHOICES: usize = 500;
     let mut random = Rng::with_seed(1);
@@ -45,25 +45,25 @@ fn any<T: Serialize + DeserializeOwned>(choices: &mut Choices) -> Vec<u8> {
 }
 
 pub(super) fn rows() -> Vec<Vec<u8>> {
-    [made(any::<Cell<Row>>), made(any::<BlockReference>)].concat()
+    [generate(any::<Cell<Row>>), generate(any::<BlockReference>)].concat()
 }
 
 pub(super) fn questions() -> Vec<Vec<u8>> {
-    [made(any::<Envelope>), made(question_about_layouts)].concat()
+    [generate(any::<Envelope>), generate(layout_request)].concat()
 }
 
 pub(super) fn answers() -> Vec<Vec<u8>> {
-    [made(any::<Answer>), made(answer_about_layouts)].concat()
+    [generate(any::<CallReply>), generate(layout_reply)].concat()
 }
 
 fn member(node: u8) -> Member {
     Member::storage([node; 32], [node; 16], format!("zone {}", node % 3), 1 << 40)
 }
 
-/// Two that follow each other.
+/// A layout and its successor.
 pub(super) fn all_layouts() -> [Layout; 2] {
     let first = initial((1..=4).map(member).collect(), 3, 8).expect("four nodes hold three replicas");
-    let wanted = Wanted {
+    let wanted = LayoutRequirements {
         members: (2..=6).map(member).collect(),
         replication_factor: 2,
         ..first.wanted()
@@ -77,7 +77,7 @@ pub(super) fn layouts() -> Vec<Vec<u8>> {
     encoded(all_layouts())
 }
 
-/// What operators send about layouts, and how staged changes lie in a file.
+/// Layout requests to the admin API, and a file of staged changes.
 pub(super) fn orders() -> Vec<Vec<u8>> {
     let (node, newest) = ("0101".to_owned(), &all_layouts()[0]);
     let assign = Change::Assign {
@@ -119,10 +119,10 @@ pub(super) fn orders() -> Vec<Vec<u8>> {
 }
 
 fn json(value: &impl Serialize) -> Vec<u8> {
-    serde_json::to_vec(value).expect("it has only texts as keys")
+    serde_json::to_vec(value).expect("the value has only string keys")
 }
 
-/// The nodes of a layout as operators name them.
+/// The names of the nodes in a layout.
 pub(super) fn names(layout: &Layout) -> BTreeSet<NodeName> {
     let name = |member: &Member| NodeName {
         key: PeerId(member.key),
@@ -162,7 +162,13 @@ pub(super) fn contacts() -> Vec<Vec<u8>> {
     };
     let open = |node| {
         let addresses = vec!["192.0.2.7:3901".to_owned(), "[2001:db8::1]:3901".to_owned()];
-        Book::open(Written::default(), name(node), addresses, "host".to_owned(), Vec::new())
+        AddressBook::open(
+            StoredContacts::default(),
+            name(node),
+            addresses,
+            "host".to_owned(),
+            Vec::new(),
+        )
     };
     let mut book = open(1);
     book.hear(open(2).mine().clone());
@@ -170,7 +176,7 @@ pub(super) fn contacts() -> Vec<Vec<u8>> {
         name: name(3),
         address: "three.example.org:3901".to_owned(),
     };
-    book.introduce(hint).expect("this is an address");
+    book.introduce(hint).expect("the address is valid");
     let written = json(&book.written());
     let mut contacts = encoded(book.contacts());
     contacts.extend([
@@ -181,7 +187,7 @@ pub(super) fn contacts() -> Vec<Vec<u8>> {
     contacts
 }
 
-/// The beginning of what a short run recorded, and a record of each kind that a longer one has.
+/// The start of a short run's trace, and one record of each kind from a longer run.
 pub(super) fn traces() -> Vec<Vec<u8>> {
     let mut setup = Setup::new(1, 1);
     setup.scale = Scale {
@@ -204,7 +210,7 @@ fn one_of_each_kind(parts: &[Part]) -> Vec<Vec<u8>> {
         while let Some((length, behind)) = rest.split_first_chunk() {
             let (frame, next) = rest.split_at((length.len() + u32::from_le_bytes(*length) as usize).min(rest.len()));
             let opening = *opening.get_or_insert(frame);
-            // A record begins with its kind.
+            // The first byte of a record is its kind.
             if let Some(kind) = behind.first().filter(|_| frame.len() <= TRACE_MAX_BYTES) {
                 kinds
                     .entry(*kind)

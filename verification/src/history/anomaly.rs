@@ -1,51 +1,51 @@
-//! The usual violations by name.
+//! Detects common violations, and gives them names.
 //!
-//! Each rule here looks at two or three operations and is sound: what it reports contradicts the specification by
-//! itself. It is not complete; [`crate::history::linear`] is. A rule exists so that a person reads "the object was
-//! deleted and came back" and not "no order of effects exists".
+//! Each rule examines two or three operations. The rules are sound, in that every finding contradicts the specification
+//! on its own, but unlike [`crate::history::linear`] they are not complete. They exist so that a report can say "a
+//! deleted object reappeared" instead of "no order of effects exists".
 
 use std::collections::BTreeMap;
 
 use crate::history::key::{Effect, Guard, KeyHistory, State, Step};
 use crate::history::{Action, Condition, Operation, Outcome};
 
-/// How many findings are reported of one key.
+/// The most findings that are reported for one key.
 pub const FINDINGS_PER_KEY_MAX: usize = 3;
 
-/// What went wrong.
+/// The kind of a violation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// A read returned a value that nobody wrote: corruption, or another key's object.
+    /// A read returned a value that no client wrote: corrupt data, or another key's object.
     UnwrittenValue,
-    /// A read returned the value of a write that was refused for good.
+    /// A read returned the value of a write that had definitely failed.
     FailedWriteSeen,
-    /// A read was over before the only write of its value began.
+    /// A read completed before the only write of its value started.
     FutureValue,
-    /// A read returned what its own condition excludes.
+    /// A read returned a value that its own condition excludes.
     AnsweredAgainstCondition,
-    /// A read that began after a write was acknowledged returned something older.
+    /// A read that started after a write was acknowledged returned an older value.
     LostWrite,
-    /// A read that began after a deletion was acknowledged returned what was there before.
+    /// A read that started after a delete was acknowledged returned the deleted object.
     DeletedReturned,
-    /// A read that began after another read was answered returned something older.
+    /// A read that started after another read had completed returned an older value.
     WentBack,
-    /// A page that began after a write was acknowledged does not show it.
+    /// A page that was requested after a write was acknowledged does not show that write.
     MissingFromPage,
-    /// A page that began after a deletion was acknowledged shows what was there before.
+    /// A page that was requested after a delete was acknowledged shows the deleted object.
     DeletedInPage,
-    /// Two conditional writes were told that the same, single state held.
+    /// Two conditional writes both succeeded on the same state.
     TwoWinners,
-    /// A conditional write succeeded on a state that was gone before it began.
+    /// A conditional write succeeded on a state that had been replaced before it started.
     WroteOnOldState,
     /// A conditional write succeeded, and no order of effects makes its condition true.
     ImpossibleSuccess,
-    /// A condition was said not to hold, and no order of effects makes it false.
+    /// A condition was reported as failed, and no order of effects makes it false.
     ImpossibleRefusal,
-    /// No order of effects explains the answers.
+    /// No order of effects explains the responses.
     NotLinearizable,
-    /// The keys of a page do not ascend.
+    /// The keys of a page are not in ascending order.
     PageOutOfOrder,
-    /// A page has a key that was not asked for.
+    /// A page contains a key outside the requested range.
     PageOutsideRange,
     /// A local read reported more staleness than its bucket allows.
     TooStale,
@@ -54,7 +54,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The name in one sentence.
+    /// Describes the violation in one sentence.
     pub fn sentence(self) -> &'static str {
         match self {
             Kind::UnwrittenValue => "a read returned a value that no client wrote",
@@ -84,15 +84,15 @@ impl Kind {
 /// One violation with the operations that contradict each other.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// Where.
+    /// The key concerned.
     pub key: String,
-    /// What.
+    /// The kind of the violation.
     pub kind: Kind,
     /// Indices into the history.
     pub operations: Vec<usize>,
 }
 
-/// What is wrong with pages by themselves.
+/// Finds the listing pages that are malformed, regardless of any other operation.
 pub fn pages(history: &[Operation]) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (index, operation) in history.iter().enumerate() {
@@ -121,10 +121,10 @@ pub fn pages(history: &[Operation]) -> Vec<Finding> {
     findings
 }
 
-/// What is wrong with one key, if a rule has a name for it.
+/// Finds the violations on one key that match a rule.
 pub fn of_key(name: &str, key: &KeyHistory, history: &[Operation]) -> Vec<Finding> {
     let rules = Rules::new(key, history);
-    let mut found: Vec<(Kind, Vec<usize>)> = key.steps.iter().filter_map(|step| rules.look(step)).collect();
+    let mut found: Vec<(Kind, Vec<usize>)> = key.steps.iter().filter_map(|step| rules.check_step(step)).collect();
     found.extend(rules.two_winners());
     found.sort();
     found.dedup_by_key(|(kind, _)| *kind);
@@ -151,13 +151,13 @@ struct Rules<'a> {
     history: &'a [Operation],
     writers: BTreeMap<State, Vec<Step>>,
     writes: Witnesses,
-    looks: Witnesses,
+    reads: Witnesses,
 }
 
 impl<'a> Rules<'a> {
     fn new(key: &'a KeyHistory, history: &'a [Operation]) -> Self {
         let mut writers: BTreeMap<State, Vec<Step>> = BTreeMap::new();
-        let (mut writes, mut looks) = (Vec::new(), Vec::new());
+        let (mut writes, mut reads) = (Vec::new(), Vec::new());
         for step in &key.steps {
             if let Effect::Write { to, .. } = step.effect {
                 writers.entry(to).or_default().push(*step);
@@ -169,7 +169,7 @@ impl<'a> Rules<'a> {
                 state,
                 operation: step.operation,
             };
-            looks.extend(observed(step).map(witness));
+            reads.extend(observed(step).map(witness));
             if let Effect::Write { to, .. } = step.effect {
                 writes.push(witness(to));
             }
@@ -179,12 +179,12 @@ impl<'a> Rules<'a> {
             history,
             writers,
             writes: Witnesses::new(writes),
-            looks: Witnesses::new(looks),
+            reads: Witnesses::new(reads),
         }
     }
 
-    /// Judges what one step saw.
-    fn look(&self, step: &Step) -> Option<(Kind, Vec<usize>)> {
+    /// Checks the state that one step observed.
+    fn check_step(&self, step: &Step) -> Option<(Kind, Vec<usize>)> {
         let end = step.end?;
         if let Some(kind) = self.against_condition(step) {
             return Some((kind, vec![step.operation]));
@@ -209,7 +209,7 @@ impl<'a> Rules<'a> {
         ))
     }
 
-    /// Judges a value that no write can have put there before `end`.
+    /// Reports a value that no write can have stored before `end`.
     fn unwritten(&self, step: &Step, value: u32, writers: &[Step], end: u64) -> Option<(Kind, Vec<usize>)> {
         let first = writers.iter().min_by_key(|writer| writer.call);
         let failed = self.key.failed_writes.get(&value);
@@ -235,7 +235,7 @@ impl<'a> Rules<'a> {
             .between(last_end, step.call, state)
             .map(|witness| (witness, true));
         write.or_else(|| {
-            self.looks
+            self.reads
                 .between(last_end, step.call, state)
                 .map(|witness| (witness, false))
         })
@@ -260,7 +260,7 @@ impl<'a> Rules<'a> {
             return None;
         };
         let is_against = match (&operation.outcome, condition) {
-            (Outcome::Found { .. }, Condition::IsNot(_)) => false, // A 304 is recorded as the value it confirms.
+            (Outcome::Found { .. }, Condition::IsNot(_)) => false, // A 304 is recorded as the confirmed value.
             (Outcome::Found { value }, _) => !condition.holds(Some(value)),
             (
                 Outcome::Done
@@ -275,7 +275,8 @@ impl<'a> Rules<'a> {
         is_against.then_some(Kind::AnsweredAgainstCondition)
     }
 
-    /// Two successes on one state need a write of that state between them.
+    /// Finds two conditional writes that succeeded on one state, although no write can have restored that state between
+    /// them.
     fn two_winners(&self) -> Vec<(Kind, Vec<usize>)> {
         let mut winners: BTreeMap<Guard, Vec<&Step>> = BTreeMap::new();
         for step in self.key.steps.iter().filter(|step| step.end.is_some()) {
@@ -306,7 +307,7 @@ impl<'a> Rules<'a> {
     }
 }
 
-/// The state a step saw at a moment inside its interval, if it tells one.
+/// The state that a step observed at some instant in its interval, if it determines one.
 fn observed(step: &Step) -> Option<State> {
     match step.effect {
         Effect::Observed(state) => Some(state),
@@ -325,7 +326,7 @@ fn observed(step: &Step) -> Option<State> {
     }
 }
 
-/// Witnesses in order of their calls; for each, the two earliest ends from there on that speak of different states.
+/// Witnesses sorted by their start. For each suffix, `earliest` has the two that end first and have different states.
 struct Witnesses {
     sorted: Vec<Witness>,
     earliest: Vec<[Option<Witness>; 2]>,

@@ -1,7 +1,8 @@
-//! The slow twin of [`crate::history::linear`]: the specification read aloud, for histories of a few steps.
+//! A brute-force reference for [`crate::history::linear`], which follows the specification literally. It is suitable
+//! for histories of a few steps.
 //!
-//! Walks through time; between any two events every pending step may take effect, an unconditional write as often as it
-//! likes. No reduction, no cleverness: the set of reachable (time, state, steps done) is searched to the end.
+//! Between any two events, every pending step may take effect, and an unconditional write may do so repeatedly. All
+//! reachable combinations of time, state and completed steps are searched, without any reduction.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +10,7 @@ use crate::history::key::{Effect, Guard, State, Step};
 
 /// Whether the steps of one key satisfy the specification.
 pub fn is_linearizable(steps: &[Step]) -> bool {
-    assert!(steps.len() <= 32, "the brute-force twin is for small histories");
+    assert!(steps.len() <= 32, "the brute-force checker is for small histories");
     let events = events(steps);
     let mut seen = BTreeSet::new();
     let mut todo = vec![(0_usize, State::Absent, 0_u32)];
@@ -34,7 +35,7 @@ pub fn is_linearizable(steps: &[Step]) -> bool {
     false
 }
 
-/// Calls and ends in order of time; of one moment, calls first, for then the two overlap.
+/// Calls and ends in order of time. At equal times calls come first, so that the steps overlap.
 fn events(steps: &[Step]) -> Vec<(u64, bool, usize)> {
     let calls = steps.iter().enumerate().map(|(index, step)| (step.call, false, index));
     let ends = steps

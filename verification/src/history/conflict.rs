@@ -1,9 +1,9 @@
-//! Finds the few operations that cannot all be true.
+//! Reduces a history that is not linearizable to a few operations that contradict each other.
 //!
-//! First the history before some moment is forgotten: what ended by then is left out and the key may hold anything. Then,
-//! of the rest, one group after the other is relaxed: a look is left out, a write may have happened or not, at any time
-//! after its call. Both only ever allow more, so what still fails in the end is a real contradiction between the steps
-//! that kept their word.
+//! First a prefix of the history is discarded: the steps that ended before some time are removed, and the key may start
+//! in any state. Then the remaining steps are *relaxed* group by group: a read is removed, and a write may take effect
+//! at any time after its call, or never. Both changes only permit more, so if the history still fails, the steps that
+//! were not relaxed contradict each other.
 
 use std::collections::BTreeSet;
 
@@ -11,9 +11,10 @@ use crate::history::anomaly::{Finding, Kind};
 use crate::history::key::{Effect, Guard, KeyHistory, State, Step};
 use crate::history::linear::{self, Linearizability, Start};
 
-/// How many steps are looked at in all relaxed histories together; what is not relaxed by then is reported, too.
+/// The budget of steps for all relaxed histories together. Steps that have not been relaxed when it runs out are
+/// reported too.
 const STEPS_CHECKED_MAX: usize = 500_000;
-/// How many steps before the failing one are looked at first; twice as many each time that is not enough.
+/// The initial number of steps in the window, which ends with the failing step. It doubles until the window fails.
 const WINDOW_MIN: usize = 2;
 
 /// Steps that contradict each other.
@@ -21,7 +22,7 @@ const WINDOW_MIN: usize = 2;
 pub struct Conflict {
     /// Their indices.
     pub steps: BTreeSet<usize>,
-    /// What ended before this moment plays no part, except that it ended.
+    /// Steps that ended before this time matter only in that they had ended.
     pub since: u64,
 }
 
@@ -53,7 +54,7 @@ pub fn explain(name: &str, key: &KeyHistory, failing: usize) -> Finding {
     }
 }
 
-/// The steps that must keep their word for the history to fail. The steps are in order of their calls.
+/// Finds the steps that cannot be relaxed without making the history pass. `steps` must be sorted by their calls.
 pub fn shrink(steps: &[Step], failing: usize) -> Conflict {
     let window = Window::find(steps, failing);
     let mut kept: BTreeSet<usize> = (0..steps.len()).filter(|&index| window.holds(&steps[index])).collect();
@@ -91,7 +92,7 @@ fn chunks(kept: &BTreeSet<usize>, failing: usize, size: usize) -> Vec<BTreeSet<u
         .collect()
 }
 
-/// The part of a history that is looked at.
+/// The part of a history that is examined.
 struct Window {
     start: Start,
     since: u64,
@@ -99,7 +100,7 @@ struct Window {
 }
 
 impl Window {
-    /// The shortest part up to the end of the failing step, of a few sizes, that fails by itself.
+    /// Finds the shortest window that ends with the failing step and fails on its own, by doubling its size.
     fn find(steps: &[Step], failing: usize) -> Self {
         let until = steps[failing].end.unwrap_or(u64::MAX);
         let mut size = WINDOW_MIN;
@@ -121,12 +122,12 @@ impl Window {
         }
     }
 
-    /// Whether a step lies inside the window. One that began before it may have had its effect by then.
+    /// Whether a step is entirely inside the window. A step that started earlier may already have taken effect.
     fn holds(&self, step: &Step) -> bool {
         step.call >= self.since && step.end.is_some_and(|end| end <= self.until)
     }
 
-    /// What may happen inside the window, with only the kept steps keeping their word.
+    /// The steps that overlap the window, all relaxed except for those that `is_kept` selects.
     fn relaxed(&self, steps: &[Step], is_kept: impl Fn(usize) -> bool) -> Vec<Step> {
         let overlaps = |step: &Step| step.call <= self.until && step.end.is_none_or(|end| end >= self.since);
         let inside = steps.iter().enumerate().filter(|(_, step)| overlaps(step));

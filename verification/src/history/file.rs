@@ -6,7 +6,7 @@ use std::path::Path;
 
 use crate::history::{Action, Operation, Outcome};
 
-/// Why a file is no history. Nothing was checked.
+/// Why a file could not be loaded as a history.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// The file could not be read.
@@ -15,20 +15,20 @@ pub enum ReadError {
     /// A line is not an operation.
     #[error("line {line}: {source}")]
     Syntax {
-        /// Counted from one.
+        /// The line number, counted from one.
         line: usize,
-        /// What the parser says.
+        /// The parser's error.
         source: serde_json::Error,
     },
     /// A line is an operation that cannot have been recorded.
     #[error("line {line}: {why}")]
-    Nonsense {
-        /// Counted from one.
+    Invalid {
+        /// The line number, counted from one.
         line: usize,
         /// What is wrong with it.
         why: &'static str,
     },
-    /// There is no operation, so that nothing can be said of it.
+    /// The file contains no operations.
     #[error("it contains no operations; docs/development/verification/histories.md describes the format")]
     Empty,
 }
@@ -47,8 +47,8 @@ pub fn parse(input: impl BufRead) -> Result<Vec<Operation>, ReadError> {
             continue;
         }
         let operation = serde_json::from_str(&text).map_err(|source| ReadError::Syntax { line, source })?;
-        if let Some(why) = nonsense(&operation) {
-            return Err(ReadError::Nonsense { line, why });
+        if let Some(why) = why_invalid(&operation) {
+            return Err(ReadError::Invalid { line, why });
         }
         history.push(operation);
     }
@@ -69,15 +69,15 @@ pub fn write(path: &Path, history: &[Operation]) -> io::Result<()> {
     out.flush()
 }
 
-/// What makes an operation impossible to have been recorded, no matter what the server did.
-fn nonsense(operation: &Operation) -> Option<&'static str> {
+/// Why an operation cannot have been recorded, whatever the server did. `None` if it is well formed.
+fn why_invalid(operation: &Operation) -> Option<&'static str> {
     match operation.answer {
         Some(answer) if answer < operation.call => return Some("the response precedes the call"),
         Some(_) => {}
         None if matches!(operation.outcome, Outcome::Unknown { .. }) => {}
         None => return Some("an outcome is recorded although there was no response"),
     }
-    let fits = match (&operation.action, &operation.outcome) {
+    let is_consistent = match (&operation.action, &operation.outcome) {
         (_, Outcome::Unknown { .. } | Outcome::Failed { .. }) => true,
         (Action::Get { .. }, Outcome::Found { .. } | Outcome::NotFound) => true,
         (Action::Put { .. } | Action::Delete { .. }, Outcome::Done) => true,
@@ -93,5 +93,5 @@ fn nonsense(operation: &Operation) -> Option<&'static str> {
         )
         | (Action::List { .. }, Outcome::Done | Outcome::Found { .. } | Outcome::NotFound | Outcome::Refused) => false,
     };
-    (!fits).then_some("the outcome does not match the action")
+    (!is_consistent).then_some("the outcome does not match the action")
 }

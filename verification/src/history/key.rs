@@ -1,4 +1,4 @@
-//! A history cut into one list of steps per key, with entity tags replaced by small numbers.
+//! Splits a history into one list of steps per key, with ETags replaced by small numbers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ pub enum State {
     Absent,
     /// An object with this value.
     Value(u32),
-    /// An object whose value no step mentions from here on: one such object is as good as another.
+    /// An object whose value no later step mentions. All such objects are equivalent.
     Unmentioned,
 }
 
@@ -22,11 +22,11 @@ pub enum Guard {
     Always,
     /// There is no object.
     Absent,
-    /// There is one.
+    /// There is an object.
     Present,
-    /// It is this one.
+    /// The object has this value.
     Is(u32),
-    /// It is not this one.
+    /// There is no object with this value.
     IsNot(u32),
 }
 
@@ -42,7 +42,7 @@ impl Guard {
         }
     }
 
-    /// The value the guard speaks of.
+    /// The value that the guard compares with, if any.
     pub fn value(self) -> Option<u32> {
         match self {
             Guard::Is(value) | Guard::IsNot(value) => Some(value),
@@ -54,11 +54,11 @@ impl Guard {
 /// What a step does to its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// At a moment inside the step the key was in this state.
+    /// The key was in this state at some instant during the step.
     Observed(State),
-    /// At a moment inside the step the guard did not hold.
+    /// The guard was false at some instant during the step.
     Refuted(Guard),
-    /// A write. Without guard it takes effect any number of times inside the step, with one at most once.
+    /// A write. It takes effect any number of times during the step if it is unconditional, and otherwise at most once.
     Write {
         /// What the key holds afterwards.
         to: State,
@@ -68,7 +68,7 @@ pub enum Effect {
 }
 
 impl Effect {
-    /// Whether a key in this state satisfies a step that only looks.
+    /// Whether this state satisfies a read-only step. Always false for a write.
     pub fn seen_in(self, state: State) -> bool {
         match self {
             Effect::Observed(observed) => observed == state,
@@ -78,14 +78,15 @@ impl Effect {
     }
 }
 
-/// One operation as one key sees it.
+/// The part of an operation that concerns one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// Where the operation stands in the history.
+    /// The index of the operation in the history.
     pub operation: usize,
-    /// No effect before this time.
+    /// The step has no effect before this time.
     pub call: u64,
-    /// No effect after this time, and at least one before it; `None`: any time later, or never.
+    /// The step takes effect at least once by this time, and never afterwards. With `None`, it may take effect at any
+    /// later time, or never.
     pub end: Option<u64>,
     /// What it does.
     pub effect: Effect,
@@ -94,9 +95,9 @@ pub struct Step {
 /// The steps of one key.
 #[derive(Clone, Debug, Default)]
 pub struct KeyHistory {
-    /// In order of their calls.
+    /// The steps, sorted by their calls.
     pub steps: Vec<Step>,
-    /// Values of writes that certainly failed, with their place in the history.
+    /// The values of the writes that definitely failed, with their indices in the history.
     pub failed_writes: BTreeMap<u32, usize>,
     numbers: BTreeMap<String, u32>,
 }
@@ -136,7 +137,7 @@ impl KeyHistory {
     }
 }
 
-/// Cuts a history into keys.
+/// Splits a history by key.
 pub fn split(history: &[Operation]) -> BTreeMap<String, KeyHistory> {
     let mut keys: BTreeMap<String, KeyHistory> =
         names(history).into_iter().map(|k| (k, KeyHistory::default())).collect();
@@ -177,10 +178,10 @@ fn names(history: &[Operation]) -> BTreeSet<String> {
 }
 
 fn entry<'a>(keys: &'a mut BTreeMap<String, KeyHistory>, name: &str) -> &'a mut KeyHistory {
-    keys.get_mut(name).expect("every name was collected before")
+    keys.get_mut(name).expect("all key names were collected first")
 }
 
-/// A read that was not answered says nothing and makes no step; the same holds for a refusal of any other kind.
+/// A read that failed or got no response constrains nothing, and adds no step.
 fn add_get(key: &mut KeyHistory, index: usize, operation: &Operation, condition: &Condition) {
     match &operation.outcome {
         Outcome::Found { value } => {
@@ -210,7 +211,7 @@ fn add_write(key: &mut KeyHistory, index: usize, operation: &Operation, to: Stat
     }
 }
 
-/// A page reads every key in its range, the missing ones too.
+/// A page reads every key in its range, including those that it does not list.
 fn add_page(keys: &mut BTreeMap<String, KeyHistory>, index: usize, operation: &Operation, prefix: &str, after: &str) {
     let Outcome::Page { entries, until } = &operation.outcome else {
         return;

@@ -1,60 +1,60 @@
-//! The exact checker: are the steps of one key possible under the specification?
+//! The exact checker, which decides whether the steps of one key satisfy the specification.
 //!
-//! It walks through the history once and carries every *configuration* the key may be in: its state and which of the
-//! pending steps have had their effect. Effects are placed as late as possible, just before a step ends (Lowe, "Testing
-//! for linearizability", 2017), which leaves few configurations. Four observations keep them few when outcomes are
+//! It makes one pass through the history, and tracks every *configuration* that the key may be in: its state, and which
+//! pending steps have taken effect. Effects are placed as late as possible, just before a step ends (Lowe, "Testing for
+//! linearizability", 2017), which leaves few configurations. Four reductions keep their number small when outcomes are
 //! unknown and writes may repeat:
 //!
-//! - a step that only looks is satisfied by the first state that fits it, for looking changes nothing;
-//! - an unconditional write can be preceded, in the same instant, by every other pending unconditional write, so one
-//!   such move shows all their values to every reader and leaves none of them owing an effect;
-//! - a value that no later step mentions is as good as any other such value ([`State::Unmentioned`]), so the unknown
-//!   writes of a long run collapse into one;
-//! - of two configurations that differ only in that one owes more looks, or has spent more optional writes, the other
-//!   suffices.
+//! - A read-only step is satisfied by the first state that matches it, because reading changes nothing.
+//! - An unconditional write can be preceded, in the same instant, by every other pending unconditional write. One such
+//!   move therefore shows all their values to every reader, and satisfies all of them.
+//! - All values that no later step mentions are equivalent ([`State::Unmentioned`]), so the writes with unknown
+//!   outcomes in a long run collapse into one.
+//! - A configuration is redundant if it differs from another only in having more unsatisfied reads, or in having used
+//!   more optional writes.
 //!
-//! With values written once this is close to linear in the length of the history. Where it is not, a limit ends the
-//! search and the verdict says so. [`crate::history::brute`] is the twin it is tested against.
+//! If each value is written once, the running time is close to linear in the length of the history. Otherwise the
+//! search may reach a limit, which the verdict reports. The checker is tested against [`crate::history::brute`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use crate::history::key::{Effect, Guard, State, Step};
 
-/// How many configurations one step may lead through before the search gives up.
+/// The most configurations that the search explores for one step before it gives up.
 pub const CONFIGURATIONS_MAX: usize = 50_000;
-/// How many pending conditional writes are never worth sweeping.
+/// The minimum number of pending conditional writes that triggers a sweep.
 const SWEEP_MIN: usize = 16;
 
-/// The answer for one key.
+/// The verdict for one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Linearizability {
-    /// There is an order of effects that explains every answer.
+    /// An order of effects explains every response.
     Linearizable,
-    /// There is none, and this step (an index) is the first that makes it so.
+    /// No order of effects explains the responses.
     Violated {
-        /// The step whose answer cannot be explained.
+        /// The index of the first step whose response cannot be explained.
         step: usize,
     },
-    /// The search met [`CONFIGURATIONS_MAX`].
+    /// The search reached [`CONFIGURATIONS_MAX`].
     Undecided,
 }
 
-/// What a key holds when its steps begin.
+/// The state of a key before its first step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
-    /// Nothing.
+    /// There is no object.
     Absent,
-    /// Nobody knows: anything.
+    /// The state is unknown.
     Anything,
 }
 
-/// Checks all steps of one key.
+/// Checks the steps of a key that starts without an object.
 pub fn check(steps: &[Step]) -> Linearizability {
     check_from(Start::Absent, steps)
 }
 
-/// Checks steps of one key.
+/// Checks the steps of a key with the given initial state.
 pub fn check_from(start: Start, steps: &[Step]) -> Linearizability {
     let mut search = Search::new(start, steps);
     for (time, event, step) in events(steps) {
@@ -71,7 +71,7 @@ pub fn check_from(start: Start, steps: &[Step]) -> Linearizability {
     Linearizability::Linearizable
 }
 
-/// In this order at equal times, for what touches in time overlaps.
+/// At equal times calls come first, so that steps whose intervals touch overlap.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Event {
     Call,
@@ -98,7 +98,7 @@ enum Reach {
     TooMany,
 }
 
-/// One way things may stand.
+/// A possible state of the key and of the pending steps.
 #[derive(Clone, Debug)]
 struct Configuration {
     state: State,
@@ -106,7 +106,7 @@ struct Configuration {
     done: BTreeSet<usize>,
     /// Conditional writes of unknown outcome that have had their effect.
     spent: BTreeSet<usize>,
-    /// Pending looks and unconditional writes that have not been satisfied.
+    /// Pending reads and unconditional writes that have not been satisfied.
     open: BTreeSet<usize>,
 }
 
@@ -137,7 +137,7 @@ struct Frontier {
 }
 
 impl Frontier {
-    /// Adds a configuration unless one is there that covers it.
+    /// Adds a configuration unless an existing one covers it. Returns whether it was added.
     fn insert(&mut self, new: Configuration) -> bool {
         let group = self.groups.entry((new.state, new.done.clone())).or_default();
         if group.iter().any(|old| old.covers(&new)) {
@@ -162,17 +162,17 @@ struct Search<'a> {
     steps: &'a [Step],
     now: u64,
     frontier: Frontier,
-    /// Until when each value is mentioned by anything but its own writes.
+    /// The last time at which a read or a condition mentions each value.
     mentioned_until: BTreeMap<u32, u64>,
     /// When the last write of each value is called.
     written_until: BTreeMap<u32, u64>,
     /// Pending unconditional writes with a known end.
     blind: BTreeSet<usize>,
-    /// What unconditional writes of unknown outcome may write at any time from now on.
+    /// The states that unconditional writes with unknown outcomes may write at any time from now on.
     lingering: BTreeSet<State>,
-    /// Pending conditional writes by their guards, so that a state finds those it allows.
+    /// Pending conditional writes, sorted by guard so that a range query finds those that a state enables.
     conditional: BTreeSet<(Guard, usize)>,
-    /// So many of them are worth looking for dead ones.
+    /// The number of pending conditional writes that triggers the next sweep.
     sweep_at: usize,
 }
 
@@ -216,7 +216,7 @@ impl<'a> Search<'a> {
     fn on_call(&mut self, step: usize) {
         let Step { effect, end, .. } = self.steps[step];
         match (effect, end) {
-            (Effect::Observed(_) | Effect::Refuted(_), _) => self.owe(step),
+            (Effect::Observed(_) | Effect::Refuted(_), _) => self.require(step),
             (
                 Effect::Write {
                     guard: Guard::Always, ..
@@ -224,7 +224,7 @@ impl<'a> Search<'a> {
                 Some(_),
             ) => {
                 self.blind.insert(step);
-                self.owe(step);
+                self.require(step);
             }
             (
                 Effect::Write {
@@ -241,8 +241,8 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// From now on every configuration owes the step, unless its state satisfies it already.
-    fn owe(&mut self, step: usize) {
+    /// Marks the step as unsatisfied in every configuration whose state does not already satisfy it.
+    fn require(&mut self, step: usize) {
         let effect = self.steps[step].effect;
         for configuration in self.frontier.groups.values_mut().flatten() {
             if !effect.seen_in(configuration.state) {
@@ -251,9 +251,9 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// The last moment for a step to have its effect.
+    /// Handles the end of a step, which must have taken effect by now.
     fn on_end(&mut self, step: usize) -> Reach {
-        self.tidy();
+        self.simplify();
         let mut reached = Frontier::default();
         let mut seen = Frontier::default();
         let mut todo: Vec<Configuration> = Vec::new();
@@ -265,7 +265,7 @@ impl<'a> Search<'a> {
             todo.push(start);
         }
         while let Some(from) = todo.pop() {
-            if !self.goes_on(step, &from) {
+            if !self.should_continue(step, &from) {
                 continue;
             }
             for next in self.moves(&from) {
@@ -303,9 +303,9 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// An unconditional write may have a second effect at its end, so everything is explored for it; any other step has
-    /// one, and what comes after that can wait.
-    fn goes_on(&self, step: usize, configuration: &Configuration) -> bool {
+    /// Whether to explore further from a configuration. An unconditional write may take effect again at its end, so
+    /// everything is explored for it. Any other step has one effect, and later effects can be deferred.
+    fn should_continue(&self, step: usize, configuration: &Configuration) -> bool {
         self.blind.contains(&step) || !self.is_satisfied(step, configuration)
     }
 
@@ -326,7 +326,7 @@ impl<'a> Search<'a> {
         configuration
     }
 
-    /// Every configuration one effect away.
+    /// The configurations that one more effect leads to.
     fn moves(&self, from: &Configuration) -> Vec<Configuration> {
         let mut moves = self.blind_moves(from);
         let mut alike = BTreeSet::new();
@@ -356,7 +356,7 @@ impl<'a> Search<'a> {
         moves
     }
 
-    /// One unconditional write, with all the others in the same instant before it.
+    /// The configurations after one unconditional write, preceded in the same instant by all the others.
     fn blind_moves(&self, from: &Configuration) -> Vec<Configuration> {
         let mut targets: BTreeSet<State> = self.lingering.clone();
         targets.extend(self.blind.iter().filter_map(|&step| self.target(step)));
@@ -400,8 +400,8 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Forgets what can no longer make a difference.
-    fn tidy(&mut self) {
+    /// Discards distinctions that can no longer affect the verdict.
+    fn simplify(&mut self) {
         self.lingering = self.lingering.iter().map(|&state| self.canonical(state)).collect();
         if self.conditional.len() >= self.sweep_at {
             self.sweep();
@@ -415,7 +415,7 @@ impl<'a> Search<'a> {
         self.frontier = frontier;
     }
 
-    /// Drops conditional writes of unknown outcome that wait for a value which cannot come back.
+    /// Drops the conditional writes with unknown outcomes whose expected value can never be stored again.
     fn sweep(&mut self) {
         for (guard, step) in self.dead() {
             self.conditional.remove(&(guard, step));
@@ -442,7 +442,7 @@ impl<'a> Search<'a> {
     }
 }
 
-/// Where the guards that may hold in a state lie among pending conditional writes.
+/// The ranges of pending conditional writes whose guards may hold in a state.
 fn ranges(state: State) -> Vec<RangeInclusive<(Guard, usize)>> {
     let of = |first, last| (first, 0)..=(last, usize::MAX);
     let is_not = of(Guard::IsNot(0), Guard::IsNot(u32::MAX));

@@ -1,19 +1,19 @@
-//! Histories: what clients asked, when, and what they were told.
+//! Histories of client requests and responses, and the checkers that validate them.
 //!
-//! A history is a list of [`Operation`]s, stored as JSON lines. The checkers hold it against one sentence:
+//! A history is a list of [`Operation`]s, stored as JSON lines. The specification is:
 //!
-//! > An unconditional write is one or more writes of its value between its call and its answer (without end if its
-//! > outcome is unknown); everything else is linearizable per key.
+//! > An unconditional write takes effect one or more times between its call and its response (at any later time, or
+//! never, if its outcome is unknown). All other operations are linearizable per key.
 //!
-//! A page of a listing is, for every key in its range, a read of that key inside the page's interval; a page is not a
-//! snapshot of several keys. Values are named by their entity tags, so a workload must write each body once only.
+//! A listing page is a separate read of every key in its range, during the page's interval. It is not a snapshot of
+//! several keys. Values are identified by their ETags, so a workload must write each body only once.
 //!
-//! [`key`] cuts a history into one list of steps per key, [`linear`] decides each list exactly, [`brute`] is its slow
-//! twin for tests, [`anomaly`] gives the usual violations their names, [`conflict`] finds the few operations that
-//! cannot all be true, and [`report`] puts it into words.
+//! [`key`] splits a history into one list of steps per key, and [`linear`] decides each list exactly. [`brute`] is a
+//! reference implementation for tests. [`anomaly`] names common violations, [`conflict`] finds the few operations that
+//! contradict each other, and [`report`] formats the result.
 //!
-//! Keys of versioned buckets have a separate history and checker, in [`versions`]. So do K2V items, in
-//! [`items`]. [`reads`] reduces local reads and searches to this model.
+//! Keys of versioned buckets have a separate history and checker, in [`versions`]. So do K2V items, in [`items`].
+//! [`reads`] reduces local reads and searches to this model.
 
 pub mod anomaly;
 pub mod brute;
@@ -28,23 +28,23 @@ pub mod versions;
 
 use serde::{Deserialize, Serialize};
 
-/// One request of one client and what became of it.
+/// One request of one client, and its result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Operation {
-    /// Who asked; only for the reader of a report.
+    /// The client's number, which is used only in reports.
     pub client: u32,
-    /// When the request began, in nanoseconds since the start of the run.
+    /// When the request started, in nanoseconds since the start of the run.
     pub call: u64,
-    /// When the answer was complete; `None` when there was none.
+    /// When the response was complete, or `None` if there was no response.
     pub answer: Option<u64>,
-    /// What was asked.
+    /// The request.
     pub action: Action,
-    /// What the client knows of the result.
+    /// The result, as far as the client knows it.
     pub outcome: Outcome,
 }
 
-/// What a client asked for.
+/// A client's request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Action {
@@ -52,7 +52,7 @@ pub enum Action {
     Get {
         /// The object.
         key: String,
-        /// The header it was made conditional with.
+        /// The precondition.
         #[serde(default, skip_serializing_if = "Condition::is_always")]
         condition: Condition,
     },
@@ -60,9 +60,9 @@ pub enum Action {
     Put {
         /// The object.
         key: String,
-        /// The entity tag its body has.
+        /// The ETag of the body.
         value: String,
-        /// The header it was made conditional with.
+        /// The precondition.
         #[serde(default, skip_serializing_if = "Condition::is_always")]
         condition: Condition,
     },
@@ -70,11 +70,11 @@ pub enum Action {
     Delete {
         /// The object.
         key: String,
-        /// The header it was made conditional with.
+        /// The precondition.
         #[serde(default, skip_serializing_if = "Condition::is_always")]
         condition: Condition,
     },
-    /// Ask for one page of a listing without delimiter.
+    /// Request one page of a listing without a delimiter.
     List {
         /// Only keys that begin with this.
         #[serde(default)]
@@ -85,20 +85,20 @@ pub enum Action {
     },
 }
 
-/// On what a request depends.
+/// The precondition of a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Condition {
-    /// On nothing.
+    /// The request is unconditional.
     #[default]
     Always,
     /// `If-None-Match: *`
     Absent,
     /// `If-Match: *`
     Present,
-    /// `If-Match` with an entity tag.
+    /// `If-Match` with an ETag.
     Is(String),
-    /// `If-None-Match` with an entity tag; on a read that a 304 answered, record [`Outcome::Found`] instead.
+    /// `If-None-Match` with an ETag. If a read returns 304, record [`Outcome::Found`] instead.
     IsNot(String),
 }
 
@@ -108,7 +108,7 @@ impl Condition {
         *self == Condition::Always
     }
 
-    /// Whether the condition holds for an object with this entity tag, or for none.
+    /// Whether the condition holds for an object with this ETag or, with `None`, for a missing object.
     pub fn holds(&self, value: Option<&str>) -> bool {
         match self {
             Condition::Always => true,
@@ -120,77 +120,77 @@ impl Condition {
     }
 }
 
-/// What a client knows of a result.
+/// The result of a request, as far as its client knows it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Outcome {
     /// The write or deletion was acknowledged.
     Done,
-    /// The read returned the object with this entity tag (or a 304 confirmed it).
+    /// The read returned the object with this ETag, or a 304 confirmed it.
     Found {
-        /// The entity tag of the body that arrived.
+        /// The ETag of the body that was received.
         value: String,
     },
-    /// The read was told that there is no such object.
+    /// The read found no object.
     NotFound,
     /// The page of a listing.
     Page {
-        /// Its entries in the order they came.
+        /// Its entries, in the order of the response.
         entries: Vec<Entry>,
-        /// The last key the page speaks for, when more pages follow.
+        /// The last key that the page covers, if more pages follow.
         until: Option<String>,
     },
     /// The condition did not hold (412, or 404 to `If-Match`).
     Refused,
-    /// Nothing was changed and nothing ever will be: a refusal before the request was carried out.
+    /// The request was rejected before it was executed, and will never take effect.
     Failed {
-        /// Status or error, for the reader of a report.
+        /// The status or error, which is used only in reports.
         why: String,
     },
-    /// No answer, or one that leaves open whether the write happened or is still to happen.
+    /// There was no response, or it leaves open whether the write has taken effect or still will.
     Unknown {
-        /// Status or error, for the reader of a report.
+        /// The status or error, which is used only in reports.
         why: String,
     },
 }
 
-/// One line of a listing.
+/// One entry of a listing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Entry {
     /// The object.
     pub key: String,
-    /// Its entity tag.
+    /// Its ETag.
     pub value: String,
 }
 
-/// Everything the checkers have to say about one history.
+/// The result of checking a history.
 #[derive(Debug, Default)]
-pub struct Judgement {
-    /// How many operations were looked at.
+pub struct Verdict {
+    /// The number of operations.
     pub operations: usize,
-    /// How many keys they touch.
+    /// The number of keys that they access.
     pub keys: usize,
-    /// What cannot be, at most a few per key.
+    /// The violations, at most a few per key.
     pub findings: Vec<anomaly::Finding>,
-    /// Keys whose history is too entangled to decide within the limit of [`linear`].
+    /// The keys for which the search of [`linear`] reached its limit.
     pub undecided: Vec<String>,
 }
 
-impl Judgement {
-    /// Whether the history was decided and found good.
+impl Verdict {
+    /// Whether every key was decided, and no violation was found.
     pub fn is_good(&self) -> bool {
         self.findings.is_empty() && self.undecided.is_empty()
     }
 }
 
-/// Checks a whole history.
-pub fn check(history: &[Operation]) -> Judgement {
+/// Checks a history.
+pub fn check(history: &[Operation]) -> Verdict {
     let keys = key::split(history);
-    let mut verdict = Judgement {
+    let mut verdict = Verdict {
         operations: history.len(),
         keys: keys.len(),
-        ..Judgement::default()
+        ..Verdict::default()
     };
     verdict.findings = anomaly::pages(history);
     for (name, key) in &keys {
@@ -209,7 +209,7 @@ enum KeyVerdict {
     Undecided,
 }
 
-/// Named anomalies first, for they explain themselves; the exact checker has the last word.
+/// Tries the named anomalies first, because they are easier to understand. If none matches, the exact checker decides.
 fn check_key(name: &str, key: &key::KeyHistory, history: &[Operation]) -> KeyVerdict {
     let named = anomaly::of_key(name, key, history);
     if !named.is_empty() {

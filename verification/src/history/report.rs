@@ -1,28 +1,28 @@
-//! A verdict in words: what was violated, and the few operations that show it, in order of time.
+//! Formats a verdict: each violation with the few operations that show it, in order of time.
 
 use std::fmt::{self, Display, Formatter};
 
 use crate::history::anomaly::Finding;
-use crate::history::{Action, Condition, Judgement, Operation, Outcome};
+use crate::history::{Action, Condition, Operation, Outcome, Verdict};
 
-/// How many findings are written out; the rest is counted.
+/// The number of findings that are shown. The rest are only counted.
 const FINDINGS_SHOWN_MAX: usize = 20;
-/// How many operations of one finding are written out, the last ones.
+/// The number of operations that are shown for one finding. Earlier ones are omitted.
 const OPERATIONS_SHOWN_MAX: usize = 40;
-/// How many characters of an entity tag are shown.
+/// The number of characters of an ETag that are shown.
 const TAG_SHOWN_LEN: usize = 12;
 
 /// A verdict together with the history it is about.
 pub struct Report<'a> {
-    /// What the checkers found.
-    pub verdict: &'a Judgement,
-    /// What they looked at.
+    /// The result of the check.
+    pub verdict: &'a Verdict,
+    /// The history that was checked.
     pub history: &'a [Operation],
 }
 
 impl Display for Report<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let Judgement {
+        let Verdict {
             operations,
             keys,
             findings,
@@ -32,7 +32,7 @@ impl Display for Report<'_> {
             write!(
                 f,
                 "{}",
-                Shown {
+                FindingReport {
                     finding,
                     history: self.history
                 }
@@ -61,14 +61,14 @@ impl Display for Report<'_> {
 }
 
 /// One finding with the operations that show it.
-pub struct Shown<'a> {
-    /// What the checkers found.
+pub struct FindingReport<'a> {
+    /// The finding.
     pub finding: &'a Finding,
-    /// Where they found it.
+    /// The history that its indices refer to.
     pub history: &'a [Operation],
 }
 
-impl Display for Shown<'_> {
+impl Display for FindingReport<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let Finding { key, kind, .. } = self.finding;
         writeln!(f, "key {key:?}: {kind:?}: {}", kind.sentence())?;
@@ -76,8 +76,8 @@ impl Display for Shown<'_> {
     }
 }
 
-impl Shown<'_> {
-    /// The operations that cannot all be true, in order of time.
+impl FindingReport<'_> {
+    /// The operations that contradict each other, in order of time.
     pub fn operations(&self) -> Vec<&Operation> {
         let indices = self.finding.operations.iter();
         let mut operations: Vec<&Operation> = indices.map(|&index| &self.history[index]).collect();
@@ -87,25 +87,25 @@ impl Shown<'_> {
     }
 }
 
-/// What was asked of one key by name, up to a moment.
-pub struct Course<'a> {
+/// Displays the operations that named one key, up to a given time.
+pub struct KeyReport<'a> {
     /// The key.
     pub key: &'a str,
-    /// In nanoseconds since the start of the run.
+    /// The latest call to include, in nanoseconds since the start of the run.
     pub until: u64,
-    /// Where it is written down.
+    /// The history of the run.
     pub history: &'a [Operation],
 }
 
-impl Display for Course<'_> {
+impl Display for KeyReport<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let is_asked = |operation: &&Operation| match &operation.action {
+        let is_included = |operation: &&Operation| match &operation.action {
             Action::Get { key, .. } | Action::Put { key, .. } | Action::Delete { key, .. } => {
                 key == self.key && operation.call <= self.until
             }
             Action::List { .. } => false,
         };
-        let mut operations: Vec<&Operation> = self.history.iter().filter(is_asked).collect();
+        let mut operations: Vec<&Operation> = self.history.iter().filter(is_included).collect();
         operations.sort_by_key(|operation| operation.call);
         write_lines(f, self.key, &operations)
     }
@@ -162,7 +162,7 @@ fn outcome(outcome: &Outcome, key: &str) -> String {
         Outcome::Done => "done".to_owned(),
         Outcome::Found { value } => tag(value),
         Outcome::NotFound => "no such object".to_owned(),
-        Outcome::Refused => "condition refused".to_owned(),
+        Outcome::Refused => "precondition failed".to_owned(),
         Outcome::Failed { why } => format!("failed: {why}"),
         Outcome::Unknown { why } => format!("unknown: {why}"),
         Outcome::Page { entries, until } => {
@@ -179,7 +179,7 @@ fn outcome(outcome: &Outcome, key: &str) -> String {
     }
 }
 
-/// As much of an entity tag as tells it from others.
+/// Abbreviates an ETag for display.
 pub fn tag(value: &str) -> String {
     value.chars().take(TAG_SHOWN_LEN).collect()
 }

@@ -51,7 +51,8 @@ impl HttpBackend {
         let start = self.now();
         let reply = connection.exchange(&request, &self.target.credentials, timeout).await;
         self.idle.borrow_mut()[node].push(connection);
-        // Release 80be3a2 answers a poll with 304 as soon as it shuts down, even if it has not yet looked for changes.
+        // Release 80be3a2 responds to a poll with 304 as soon as it shuts down, even if it has not yet checked for
+        // changes.
         let is_interrupted = self.has_older_nodes && self.now() - start < poll_timeout_s * 1_000_000_000;
         match reply {
             Ok(reply) if reply.status.is_server_error() => Err(Failure::Unknown(describe(&reply))),

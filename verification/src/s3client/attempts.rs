@@ -1,51 +1,51 @@
-//! What a client does whose request was refused, cut off, or answered by a node that cannot serve.
+//! Retries of requests that were not sent, got no response, or got a transient error.
 //!
-//! An SDK sends it again, under the same invocation, and a balancer in front of the nodes, or a list of all of them, takes it
-//! to another one. SDKs pause before that, which would only help; here the next node is asked at once.
+//! An SDK retries with the same invocation ID, and a load balancer or a list of endpoints sends the retry to another
+//! node. SDKs also back off, which would only make the test easier, so this client tries the next node immediately.
 //!
-//! Then the history has more to say than the last answer: an earlier attempt may have been carried out, or may be at any
-//! later time. And a client notices only what it is told in the end.
+//! After a retry, the history needs more than the last response, because an earlier attempt may have taken effect or
+//! may do so at any later time. The client's application sees only the last response.
 
 use hyper::StatusCode;
 
 use super::{Failure, Reply, Request, Session};
 use crate::history::Outcome;
 
-/// How often SDKs send a request by default: once, and two more times (boto3 in its standard mode, and most others).
+/// The default number of attempts in SDKs, including the first (boto3 in standard mode, and most others).
 pub const ATTEMPTS_OF_SDKS: u32 = 3;
 
-/// What came of a request, in all its attempts.
-pub(super) struct Asked {
-    /// The last answer.
-    pub(super) answer: Result<Reply, Failure>,
-    /// When the first attempt began.
+/// The result of all attempts of a request.
+pub(super) struct Attempts {
+    /// The result of the last attempt.
+    pub(super) response: Result<Reply, Failure>,
+    /// The start time of the first attempt.
     pub(super) first: u64,
-    /// When the last one did.
+    /// The start time of the last attempt.
     pub(super) last: u64,
-    /// Whether an earlier attempt may have been carried out, or may still be.
+    /// Whether an earlier attempt may have taken effect, or may still do so.
     pub(super) is_repeat: bool,
 }
 
 impl Session {
-    /// Asks as often as this client does, each time through the next endpoint.
-    pub(super) async fn ask(&mut self, request: &Request) -> Asked {
+    /// Sends a request up to the target's number of attempts, each time to the next endpoint.
+    pub(super) async fn send(&mut self, request: &Request) -> Attempts {
         let first = self.recorder.now();
         let (mut last, mut is_repeat) = (first, false);
-        let mut answer = self.ask_once(request).await;
+        let mut response = self.send_once(request).await;
         for _ in 1..self.target.attempts {
-            if !is_worth_another(&answer) {
+            if !is_retryable(&response) {
                 break;
             }
-            is_repeat |= !matches!(answer, Err(Failure::NotSent(_)));
-            self.recorder.repeated();
+            is_repeat |= !matches!(response, Err(Failure::NotSent(_)));
+            self.recorder.record_retry();
             last = self.recorder.now();
-            answer = self.ask_once(request).await;
+            response = self.send_once(request).await;
         }
-        if let Some(error) = error(&answer) {
+        if let Some(error) = error(&response) {
             self.recorder.noticed(format!("{request}: {error}"));
         }
-        Asked {
-            answer,
+        Attempts {
+            response,
             first,
             last,
             is_repeat,
@@ -53,13 +53,13 @@ impl Session {
     }
 }
 
-impl Asked {
-    /// What a write goes into the history as: when each entry began, and its outcome.
+impl Attempts {
+    /// The history entries for a write, each with its start time and outcome.
     pub(super) fn entries(&self, outcome: &Outcome) -> Vec<(u64, Outcome)> {
         let began = match outcome {
-            // The condition did not hold at a moment of the last attempt.
+            // The condition was false at some point during the last attempt.
             Outcome::Refused => self.last,
-            // All attempts are one operation: the last may be told what the first did.
+            // All attempts form one operation, because the last may return the result of the first.
             Outcome::Done
             | Outcome::Found { .. }
             | Outcome::NotFound
@@ -67,49 +67,49 @@ impl Asked {
             | Outcome::Failed { .. }
             | Outcome::Unknown { .. } => self.first,
         };
-        let earlier = self.is_repeat.then(|| (self.first, cut_off()));
+        let earlier = self.is_repeat.then(|| (self.first, unknown_attempt()));
         earlier.into_iter().chain([(began, outcome.clone())]).collect()
     }
 
-    /// What the client knows of a write with this last outcome.
+    /// The outcome that the client can conclude for a write whose last attempt had this outcome.
     pub(super) fn known(&self, outcome: Outcome) -> Outcome {
-        // The first attempt may have changed what the last one was judged on.
+        // An earlier attempt may have changed the state on which the last one was evaluated.
         let is_open = self.is_repeat && matches!(outcome, Outcome::Refused | Outcome::Failed { .. });
-        if is_open { cut_off() } else { outcome }
+        if is_open { unknown_attempt() } else { outcome }
     }
 }
 
-fn cut_off() -> Outcome {
+fn unknown_attempt() -> Outcome {
     Outcome::Unknown {
-        why: "an earlier attempt had no clear answer".to_owned(),
+        why: "an earlier attempt had an unknown outcome".to_owned(),
     }
 }
 
-/// Would an SDK send the request again?
-fn is_worth_another(answer: &Result<Reply, Failure>) -> bool {
+/// Whether an SDK would retry after this result.
+fn is_retryable(response: &Result<Reply, Failure>) -> bool {
     const TRANSIENT: [StatusCode; 4] = [
         StatusCode::INTERNAL_SERVER_ERROR,
         StatusCode::BAD_GATEWAY,
         StatusCode::SERVICE_UNAVAILABLE,
         StatusCode::GATEWAY_TIMEOUT,
     ];
-    match answer {
-        Ok(reply) => TRANSIENT.contains(&reply.status) || reply.says("RequestTimeout"),
+    match response {
+        Ok(reply) => TRANSIENT.contains(&reply.status) || reply.has_code("RequestTimeout"),
         Err(Failure::NotSent(_) | Failure::NoAnswer(_)) => true,
     }
 }
 
-/// What is no answer to the question. That there is no such object, that a condition failed, or that somebody else changed the
-/// object meanwhile are answers, also where all nodes are well.
-fn error(answer: &Result<Reply, Failure>) -> Option<String> {
-    const ANSWERS: [StatusCode; 3] = [
+/// The error that the application sees, if any. A missing object, a failed condition and a conflict are not errors,
+/// because they also occur in a healthy cluster.
+fn error(response: &Result<Reply, Failure>) -> Option<String> {
+    const EXPECTED: [StatusCode; 3] = [
         StatusCode::NOT_FOUND,
         StatusCode::CONFLICT,
         StatusCode::PRECONDITION_FAILED,
     ];
-    match answer {
-        Ok(reply) if reply.says("NoSuchUpload") => Some(reply.describe()),
-        Ok(reply) if ANSWERS.contains(&reply.status) => None,
+    match response {
+        Ok(reply) if reply.has_code("NoSuchUpload") => Some(reply.describe()),
+        Ok(reply) if EXPECTED.contains(&reply.status) => None,
         Ok(reply) => (reply.status.is_client_error() || reply.status.is_server_error()).then(|| reply.describe()),
         Err(failure) => Some(failure.to_string()),
     }
@@ -119,9 +119,9 @@ fn error(answer: &Result<Reply, Failure>) -> Option<String> {
 mod tests {
     use super::*;
 
-    fn asked(is_repeat: bool) -> Asked {
-        Asked {
-            answer: Err(Failure::NotSent(String::new())),
+    fn attempts(is_repeat: bool) -> Attempts {
+        Attempts {
+            response: Err(Failure::NotSent(String::new())),
             first: 1,
             last: 2,
             is_repeat,
@@ -129,21 +129,24 @@ mod tests {
     }
 
     #[test]
-    fn an_earlier_attempt_stays_open() {
-        let (once, again) = (asked(false), asked(true));
+    fn earlier_attempt_is_recorded_with_an_unknown_outcome() {
+        let (once, again) = (attempts(false), attempts(true));
         assert_eq!(once.entries(&Outcome::Done), [(1, Outcome::Done)]);
-        assert_eq!(again.entries(&Outcome::Done), [(1, cut_off()), (1, Outcome::Done)]);
+        assert_eq!(
+            again.entries(&Outcome::Done),
+            [(1, unknown_attempt()), (1, Outcome::Done)]
+        );
         assert_eq!(again.known(Outcome::Done), Outcome::Done);
     }
 
     #[test]
-    fn a_refusal_is_about_the_last_attempt_and_says_nothing_of_the_first() {
-        let (once, again) = (asked(false), asked(true));
+    fn failed_condition_applies_only_to_the_last_attempt() {
+        let (once, again) = (attempts(false), attempts(true));
         assert_eq!(once.known(Outcome::Refused), Outcome::Refused);
-        assert_eq!(again.known(Outcome::Refused), cut_off());
+        assert_eq!(again.known(Outcome::Refused), unknown_attempt());
         assert_eq!(
             again.entries(&Outcome::Refused),
-            [(1, cut_off()), (2, Outcome::Refused)]
+            [(1, unknown_attempt()), (2, Outcome::Refused)]
         );
     }
 }

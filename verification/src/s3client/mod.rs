@@ -1,8 +1,8 @@
-//! A small S3 client that hides nothing.
+//! A small S3 client that records every request in a history.
 //!
-//! An SDK retries, and a retried conditional write makes the truth invisible. This client asks once, keeps "failed for good"
-//! apart from "outcome unknown", and writes every request into a history. Where it is to retry as SDKs do, the history has
-//! what that leaves open ([`attempts`]).
+//! SDKs retry, which hides the real outcome of a conditional write. By default this client sends each request once, and
+//! distinguishes a definite failure from an unknown outcome. If it is configured to retry as SDKs do, the history also
+//! records the uncertain earlier attempts ([`attempts`]).
 
 pub mod attempts;
 mod recorder;
@@ -17,54 +17,55 @@ use bytes::Bytes;
 use hyper::{Method, StatusCode};
 use md5::{Digest, Md5};
 
-pub use recorder::{Noticed, Recorder};
+pub use recorder::{ClientImpact, Recorder};
 pub use sign::{Credentials, CredentialsError};
 pub use transport::{Connection, Endpoint, Failure, Payload, Reply, Request, health};
 pub use upload::PART_MIN_BYTES;
 
 use crate::history::{Action, Condition, Outcome};
 
-/// How long an answer may take before the outcome counts as unknown.
-const ANSWER_TIMEOUT_MS: u64 = 10_000;
-/// How many keys a page is asked for.
+/// How long to wait for a response before the outcome counts as unknown.
+const RESPONSE_TIMEOUT_MS: u64 = 10_000;
+/// The number of keys that are requested for each listing page.
 const PAGE_KEYS_MAX: usize = 1000;
 
-/// Where objects are and who asks for them.
+/// The store, bucket and credentials that clients use.
 #[derive(Clone, Debug)]
 pub struct Target {
-    /// Any of these answers for the whole store.
+    /// The endpoints, each of which serves the entire store.
     pub endpoints: Vec<Endpoint>,
-    /// Whose signature.
+    /// The credentials that sign the requests.
     pub credentials: Credentials,
-    /// In which bucket.
+    /// The bucket.
     pub bucket: String,
-    /// How often a request is sent that was refused, cut off or answered with `503`: each time to the next endpoint.
+    /// The maximum number of attempts of a request. A connection failure or a transient error is retried on the next
+    /// endpoint.
     pub attempts: u32,
 }
 
-/// What came of the deletion of a bucket.
+/// The outcome of deleting a bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Deleted {
-    /// It is gone, by this deletion or another.
+pub enum BucketDeletion {
+    /// The bucket was deleted, by this request or another one.
     Gone,
-    /// It is there, for something is in it.
+    /// The bucket was not deleted, because it is not empty.
     NotEmpty,
-    /// It may be gone, or go at any time.
+    /// The bucket may have been deleted, or may be at any later time.
     Unknown,
 }
 
-/// One client: one request at a time, each through the next endpoint in turn.
+/// A client with one request in flight at a time. It uses the endpoints in rotation.
 pub struct Session {
     client: u32,
     target: Target,
     connections: Vec<Connection>,
-    turn: usize,
+    endpoint_index: usize,
     recorder: Arc<Recorder>,
     operations: u64,
 }
 
 impl Session {
-    /// A client with a number, which begins at the endpoint of that number.
+    /// Creates the client with this number, which also selects its first endpoint.
     pub fn new(client: u32, target: &Target, recorder: &Arc<Recorder>) -> Self {
         let connections = target.endpoints.iter().cloned().map(Connection::new).collect();
         let (target, recorder) = (target.clone(), Arc::clone(recorder));
@@ -72,18 +73,18 @@ impl Session {
             client,
             target,
             connections,
-            turn: client as usize,
+            endpoint_index: client as usize,
             recorder,
             operations: 0,
         }
     }
 
-    /// Makes the bucket; it may be there already.
+    /// Creates the bucket unless it exists.
     pub async fn create_bucket(&mut self) -> Result<(), String> {
         let reply = self
-            .ask(&self.request(Method::PUT, ""))
+            .send(&self.request(Method::PUT, ""))
             .await
-            .answer
+            .response
             .map_err(|failure| failure.to_string())?;
         match reply.status {
             StatusCode::OK | StatusCode::CONFLICT => Ok(()),
@@ -91,24 +92,24 @@ impl Session {
         }
     }
 
-    /// From now on asks for objects of this bucket.
-    pub fn enter(&mut self, bucket: &str) {
+    /// Uses this bucket for all later requests.
+    pub fn use_bucket(&mut self, bucket: &str) {
         bucket.clone_into(&mut self.target.bucket);
     }
 
-    /// Deletes the bucket. If it is gone, no key with `prefix`, which all of its keys have and no others, was there at a
-    /// moment of the deletion, and none ever is afterwards: the history has both as listings.
-    pub async fn delete_bucket(&mut self, prefix: &str) -> Deleted {
+    /// Deletes the bucket. Exactly the keys of this bucket must start with `prefix`. A successful deletion is recorded
+    /// as two empty listings of the prefix: one during the deletion and one after it.
+    pub async fn delete_bucket(&mut self, prefix: &str) -> BucketDeletion {
         let call = self.recorder.now();
-        let deleted = match self.ask(&self.request(Method::DELETE, "")).await.answer {
+        let deleted = match self.send(&self.request(Method::DELETE, "")).await.response {
             Ok(reply) => match reply.status {
-                StatusCode::NO_CONTENT | StatusCode::OK | StatusCode::NOT_FOUND => Deleted::Gone,
-                StatusCode::CONFLICT if reply.says("BucketNotEmpty") => Deleted::NotEmpty,
-                _ => Deleted::Unknown,
+                StatusCode::NO_CONTENT | StatusCode::OK | StatusCode::NOT_FOUND => BucketDeletion::Gone,
+                StatusCode::CONFLICT if reply.has_code("BucketNotEmpty") => BucketDeletion::NotEmpty,
+                _ => BucketDeletion::Unknown,
             },
-            Err(_) => Deleted::Unknown,
+            Err(_) => BucketDeletion::Unknown,
         };
-        if deleted == Deleted::Gone {
+        if deleted == BucketDeletion::Gone {
             for call in [call, self.recorder.now()] {
                 let (prefix, after) = (prefix.to_owned(), String::new());
                 let empty = Outcome::Page {
@@ -122,7 +123,7 @@ impl Session {
         deleted
     }
 
-    /// Writes an object. Its entity tag is known beforehand: the MD5 of the body.
+    /// Writes an object. Its ETag is known in advance, because it is the MD5 of the body.
     pub async fn put(&mut self, key: &str, body: Bytes, condition: Condition) -> Outcome {
         let value = tag_of(&body);
         let request = self
@@ -138,8 +139,9 @@ impl Session {
         if let Some(tag) = reply.as_ref().filter(|_| outcome == Outcome::Done).map(Reply::tag)
             && tag.as_deref() != Some(&value)
         {
-            self.recorder
-                .complain(format!("PUT {key}: the answer has ETag {tag:?}, the body {value}"));
+            self.recorder.complain(format!(
+                "PUT {key}: the response has ETag {tag:?}, but the body is {value}"
+            ));
         }
         outcome
     }
@@ -158,17 +160,17 @@ impl Session {
         .0
     }
 
-    /// Reads an object and, when there is one, its body.
+    /// Reads an object, and returns its body if it exists.
     pub async fn get(&mut self, key: &str, condition: Condition) -> (Outcome, Option<Bytes>) {
         let request = self.request(Method::GET, key).with_condition(&condition);
-        let asked = self.ask(&request).await;
-        let (outcome, body) = match asked.answer {
+        let result = self.send(&request).await;
+        let (outcome, body) = match result.response {
             Ok(reply) => self.read(key, &condition, reply),
             Err(failure) => (failure.outcome(), None),
         };
         self.recorder.record(
             self.client,
-            asked.last,
+            result.last,
             Action::Get {
                 key: key.to_owned(),
                 condition,
@@ -178,11 +180,11 @@ impl Session {
         (outcome, body)
     }
 
-    /// Reads an object's entity tag.
+    /// Reads an object's ETag.
     pub async fn head(&mut self, key: &str) -> Outcome {
         let request = self.request(Method::HEAD, key);
-        let asked = self.ask(&request).await;
-        let outcome = match asked.answer {
+        let result = self.send(&request).await;
+        let outcome = match result.response {
             Ok(reply) => match (reply.status, reply.tag()) {
                 (StatusCode::OK, Some(value)) => Outcome::Found { value },
                 (StatusCode::NOT_FOUND, _) => Outcome::NotFound,
@@ -194,11 +196,11 @@ impl Session {
             key: key.to_owned(),
             condition: Condition::Always,
         };
-        self.recorder.record(self.client, asked.last, action, outcome.clone());
+        self.recorder.record(self.client, result.last, action, outcome.clone());
         outcome
     }
 
-    /// Lists everything with a prefix, page by page, and says of each page what came.
+    /// Lists all keys with a prefix, and returns the outcome of each page.
     pub async fn list(&mut self, prefix: &str) -> Vec<Outcome> {
         let (mut outcomes, mut after, mut token) = (Vec::new(), String::new(), None);
         loop {
@@ -220,8 +222,8 @@ impl Session {
         if let Some(token) = token {
             request = request.with_query("continuation-token", token);
         }
-        let asked = self.ask(&request).await;
-        let (outcome, next) = match asked.answer {
+        let result = self.send(&request).await;
+        let (outcome, next) = match result.response {
             Ok(reply) if reply.status == StatusCode::OK => transport::page(&reply, after),
             Ok(reply) if reply.status == StatusCode::NOT_FOUND => (
                 Outcome::Page {
@@ -237,7 +239,7 @@ impl Session {
             prefix: prefix.to_owned(),
             after: after.to_owned(),
         };
-        self.recorder.record(self.client, asked.last, action, outcome.clone());
+        self.recorder.record(self.client, result.last, action, outcome.clone());
         (outcome, next)
     }
 
@@ -247,23 +249,23 @@ impl Session {
     }
 
     async fn write(&mut self, action: Action, request: &Request) -> (Outcome, Option<Reply>) {
-        let asked = self.ask(request).await;
-        let outcome = match &asked.answer {
+        let result = self.send(request).await;
+        let outcome = match &result.response {
             Ok(reply) => written(&action, reply),
             Err(failure) => failure.outcome(),
         };
-        for (call, outcome) in asked.entries(&outcome) {
+        for (call, outcome) in result.entries(&outcome) {
             self.recorder.record(self.client, call, action.clone(), outcome);
         }
-        (asked.known(outcome), asked.answer.ok())
+        (result.known(outcome), result.response.ok())
     }
 
-    /// What a GET says; the body itself tells which value it is.
+    /// Interprets the response to a GET, and checks that the body matches the ETag.
     fn read(&self, key: &str, condition: &Condition, reply: Reply) -> (Outcome, Option<Bytes>) {
         match (reply.status, condition) {
             (StatusCode::OK, _) => {
                 let (body, tag) = (tag_of(&reply.body), reply.tag().unwrap_or_default());
-                // An object that was uploaded in parts is told by another tag than that of its body.
+                // The ETag of a multipart object is not the MD5 of its body.
                 if tag != body && !self.recorder.is_composed_of(&tag, &body) {
                     self.recorder
                         .complain(format!("GET {key}: ETag {tag}, but the body is {body}"));
@@ -272,24 +274,24 @@ impl Session {
             }
             (StatusCode::NOT_MODIFIED, Condition::IsNot(value)) => (Outcome::Found { value: value.clone() }, None),
             (StatusCode::PRECONDITION_FAILED, _) if !condition.is_always() => (Outcome::Refused, None),
-            // A bucket that is not there has no objects, and if it was there once, that is what must be found out.
+            // A missing bucket counts as a missing object, so that the checker detects a bucket that was lost.
             (StatusCode::NOT_FOUND, _) => (Outcome::NotFound, None),
             _ => (Outcome::Unknown { why: reply.describe() }, None),
         }
     }
 
-    /// Asks once, through the next endpoint.
-    async fn ask_once(&mut self, request: &Request) -> Result<Reply, Failure> {
+    /// Sends one attempt to the next endpoint.
+    async fn send_once(&mut self, request: &Request) -> Result<Reply, Failure> {
         self.operations += 1;
-        self.turn = (self.turn + 1) % self.connections.len();
-        let limit = Duration::from_millis(ANSWER_TIMEOUT_MS);
-        self.connections[self.turn]
+        self.endpoint_index = (self.endpoint_index + 1) % self.connections.len();
+        let limit = Duration::from_millis(RESPONSE_TIMEOUT_MS);
+        self.connections[self.endpoint_index]
             .exchange(request, &self.target.credentials, limit)
             .await
     }
 }
 
-/// What an answer to a write means.
+/// Interprets the response to a write.
 fn written(action: &Action, reply: &Reply) -> Outcome {
     let is_conditional = match action {
         Action::Put { condition, .. } | Action::Delete { condition, .. } | Action::Get { condition, .. } => {
@@ -297,7 +299,7 @@ fn written(action: &Action, reply: &Reply) -> Outcome {
         }
         Action::List { .. } => false,
     };
-    let is_elsewhere = ["NoSuchBucket", "NoSuchUpload"].iter().any(|code| reply.says(code));
+    let is_elsewhere = ["NoSuchBucket", "NoSuchUpload"].iter().any(|code| reply.has_code(code));
     let why = reply.describe();
     match reply.status {
         StatusCode::OK | StatusCode::NO_CONTENT => Outcome::Done,
@@ -308,7 +310,7 @@ fn written(action: &Action, reply: &Reply) -> Outcome {
     }
 }
 
-/// The entity tag of a body that was written in one piece.
+/// The ETag of a body that was written with a single PUT.
 pub fn tag_of(body: &[u8]) -> String {
     Md5::digest(body).iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -1,4 +1,4 @@
-//! Where all clients of a run write down what they asked and were told.
+//! Collects the requests and responses of all clients in a run.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -6,43 +6,43 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use crate::clock::Clock;
 use crate::history::{Action, Operation, Outcome};
 
-/// One history in the making.
+/// A history that is being recorded.
 #[derive(Debug)]
 pub struct Recorder {
     clock: Clock,
-    notes: Mutex<Notes>,
+    records: Mutex<Records>,
 }
 
 #[derive(Debug, Default)]
-struct Notes {
+struct Records {
     history: Vec<Operation>,
     complaints: Vec<String>,
-    /// Of objects that were uploaded in parts: by their entity tags, the MD5 of the whole.
+    /// The MD5 of the complete body of each multipart object, by ETag.
     composed: BTreeMap<String, String>,
-    noticed: Noticed,
+    noticed: ClientImpact,
 }
 
-/// What clients had to do with nodes that came and went.
+/// The effects of node failures that were visible to clients.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Noticed {
-    /// How often a request was sent again.
+pub struct ClientImpact {
+    /// The number of retries.
     pub repeats: u64,
-    /// What ended with an error in spite of that.
+    /// The errors that remained after all retries.
     pub errors: Vec<String>,
 }
 
 impl Recorder {
-    /// An empty history whose time begins now.
+    /// An empty history whose clock starts now.
     pub fn start() -> Self {
         Recorder {
             clock: Clock::start(),
-            notes: Mutex::default(),
+            records: Mutex::default(),
         }
     }
 
-    /// The same history, to be gone on with.
+    /// Continues a history that was taken from this recorder.
     pub fn resume(&self, history: Vec<Operation>) {
-        self.notes().history = history;
+        self.records().history = history;
     }
 
     /// Nanoseconds since the start.
@@ -50,10 +50,10 @@ impl Recorder {
         self.clock.nanoseconds()
     }
 
-    /// Writes down an operation that began at `call` and is over now.
+    /// Records an operation that started at `call` and has just finished.
     pub fn record(&self, client: u32, call: u64, action: Action, outcome: Outcome) {
         let answer = Some(self.now());
-        self.notes().history.push(Operation {
+        self.records().history.push(Operation {
             client,
             call,
             answer,
@@ -62,46 +62,46 @@ impl Recorder {
         });
     }
 
-    /// An object with this entity tag was uploaded in parts, which together have this MD5.
-    pub fn composed_of(&self, tag: &str, whole: String) {
-        self.notes().composed.insert(tag.to_owned(), whole);
+    /// Records the MD5 of the complete body of the multipart object with this ETag.
+    pub fn composed_of(&self, tag: &str, body_md5: String) {
+        self.records().composed.insert(tag.to_owned(), body_md5);
     }
 
-    /// Does the entity tag stand for a body with this MD5 that was uploaded in parts?
-    pub fn is_composed_of(&self, tag: &str, whole: &str) -> bool {
-        self.notes().composed.get(tag).is_some_and(|known| known == whole)
+    /// Whether this ETag belongs to a multipart object whose body has this MD5.
+    pub fn is_composed_of(&self, tag: &str, body_md5: &str) -> bool {
+        self.records().composed.get(tag).is_some_and(|known| known == body_md5)
     }
 
-    /// Writes down an answer that contradicts itself.
+    /// Records a response that contradicts itself.
     pub fn complain(&self, complaint: String) {
-        self.notes().complaints.push(complaint);
+        self.records().complaints.push(complaint);
     }
 
-    /// A request is sent again.
-    pub(super) fn repeated(&self) {
-        self.notes().noticed.repeats += 1;
+    /// Counts a retry.
+    pub(super) fn record_retry(&self) {
+        self.records().noticed.repeats += 1;
     }
 
-    /// A client was told an error, and has nobody else to ask.
+    /// Records an error that remained after the last attempt.
     pub(super) fn noticed(&self, error: String) {
-        self.notes().noticed.errors.push(error);
+        self.records().noticed.errors.push(error);
     }
 
-    /// What clients noticed so far.
-    pub fn take_noticed(&self) -> Noticed {
-        std::mem::take(&mut self.notes().noticed)
+    /// Returns and clears the retries and errors.
+    pub fn take_noticed(&self) -> ClientImpact {
+        std::mem::take(&mut self.records().noticed)
     }
 
-    /// Everything so far.
+    /// Returns and clears the history and the self-contradictory responses.
     pub fn take(&self) -> (Vec<Operation>, Vec<String>) {
-        let mut notes = self.notes();
+        let mut records = self.records();
         (
-            std::mem::take(&mut notes.history),
-            std::mem::take(&mut notes.complaints),
+            std::mem::take(&mut records.history),
+            std::mem::take(&mut records.complaints),
         )
     }
 
-    fn notes(&self) -> MutexGuard<'_, Notes> {
-        self.notes.lock().unwrap_or_else(PoisonError::into_inner)
+    fn records(&self) -> MutexGuard<'_, Records> {
+        self.records.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

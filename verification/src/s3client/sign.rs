@@ -1,4 +1,4 @@
-//! Signature Version 4 in the `Authorization` header, with the body signed.
+//! Signature Version 4 in the `Authorization` header.
 
 use std::io;
 use std::path::Path;
@@ -11,35 +11,35 @@ use time::macros::format_description;
 
 use super::transport::{Endpoint, Payload};
 
-/// What need not be escaped in a name or value.
+/// The characters that are escaped in a query name or value.
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
-/// The same in a path.
+/// The characters that are escaped in a path.
 const RESERVED_IN_PATH: &AsciiSet = &RESERVED.remove(b'/');
 
-/// Who signs, and for which region.
+/// An access key and its region.
 #[derive(Clone, Debug)]
 pub struct Credentials {
-    /// The name of the key.
+    /// The access key ID.
     pub access_key_id: String,
-    /// The key.
+    /// The secret access key.
     pub secret_access_key: String,
-    /// The region it is used in.
+    /// The region for which requests are signed.
     pub region: String,
 }
 
-/// Why there are no credentials.
+/// Why credentials could not be read.
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialsError {
     /// The file cannot be read.
     #[error("cannot read credentials: {0}")]
     Io(#[from] io::Error),
     /// The file does not set a variable.
-    #[error("no {0} among the credentials")]
+    #[error("the credentials file has no {0}")]
     Missing(&'static str),
 }
 
 impl Credentials {
-    /// Reads them from lines such as `AWS_REGION=us-east-1`, with or without `export` and quotes.
+    /// Reads credentials from lines such as `AWS_REGION=us-east-1`, with or without `export` and quotes.
     pub fn read(path: &Path) -> Result<Self, CredentialsError> {
         let text = std::fs::read_to_string(path)?;
         Ok(Credentials {
@@ -49,7 +49,7 @@ impl Credentials {
         })
     }
 
-    /// The endpoint named in the same file, or several with commas between them.
+    /// Reads the comma-separated endpoints from the same kind of file.
     pub fn endpoints(path: &Path) -> Result<Vec<Endpoint>, CredentialsError> {
         let text = std::fs::read_to_string(path)?;
         let urls = variable(&text, "AWS_ENDPOINT_URL")?;
@@ -68,7 +68,7 @@ pub(super) fn variable(text: &str, name: &'static str) -> Result<String, Credent
         .ok_or(CredentialsError::Missing(name))
 }
 
-/// What is signed of a request.
+/// The parts of a request that a signature covers.
 pub(crate) struct Unsigned<'a> {
     pub(crate) method: &'a str,
     pub(crate) path: &'a str,
@@ -101,16 +101,16 @@ pub(crate) enum Service {
     K2v,
 }
 
-/// The headers to add: date, hash of the body, and signature over these and all the others.
-pub(crate) fn sign(request: &Unsigned<'_>, who: &Credentials, at: OffsetDateTime) -> Vec<(String, String)> {
-    sign_for(Service::S3, request, who, at)
+/// The headers that sign a request: the date, the hash of the body, and a signature that covers all headers.
+pub(crate) fn sign(request: &Unsigned<'_>, credentials: &Credentials, at: OffsetDateTime) -> Vec<(String, String)> {
+    sign_for(Service::S3, request, credentials, at)
 }
 
 /// Like [`sign`], for any service.
 pub(super) fn sign_for(
     service: Service,
     request: &Unsigned<'_>,
-    who: &Credentials,
+    credentials: &Credentials,
     at: OffsetDateTime,
 ) -> Vec<(String, String)> {
     let moment = at.format(format_description!("[year][month][day]T[hour][minute][second]Z"));
@@ -142,16 +142,16 @@ pub(super) fn sign_for(
     };
     let canonical = format!("{}\n{path}\n{query}\n{lines}\n{names}\n{hash}", request.method);
 
-    let scope = format!("{day}/{}/{service}/aws4_request", who.region);
+    let scope = format!("{day}/{}/{service}/aws4_request", credentials.region);
     let text = format!(
         "AWS4-HMAC-SHA256\n{moment}\n{scope}\n{}",
         hex(&Sha256::digest(canonical))
     );
-    let mut key = format!("AWS4{}", who.secret_access_key).into_bytes();
-    for part in [day, &who.region, service, "aws4_request"] {
+    let mut key = format!("AWS4{}", credentials.secret_access_key).into_bytes();
+    for part in [day, &credentials.region, service, "aws4_request"] {
         key = authenticate(&key, part);
     }
-    let (id, signature) = (&who.access_key_id, hex(&authenticate(&key, &text)));
+    let (id, signature) = (&credentials.access_key_id, hex(&authenticate(&key, &text)));
     let header = format!("AWS4-HMAC-SHA256 Credential={id}/{scope}, SignedHeaders={names}, Signature={signature}");
     added.push(("authorization".to_owned(), header));
     added
@@ -178,8 +178,8 @@ mod tests {
 
     /// The examples of the S3 reference, "Signature Calculations for the Authorization Header".
     #[test]
-    fn signs_as_the_reference_says() {
-        let who = Credentials {
+    fn signatures_match_the_aws_examples() {
+        let credentials = Credentials {
             access_key_id: "AKIAIOSFODNN7EXAMPLE".to_owned(),
             secret_access_key: "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY".to_owned(),
             region: "us-east-1".to_owned(),
@@ -200,7 +200,7 @@ mod tests {
                 body: b"",
                 payload: Payload::Signed,
             };
-            let headers = sign(&request, &who, datetime!(2013-05-24 00:00:00 UTC));
+            let headers = sign(&request, &credentials, datetime!(2013-05-24 00:00:00 UTC));
             headers.last().unwrap().1.rsplit('=').next().unwrap().to_owned()
         };
         let host = ("host", "examplebucket.s3.amazonaws.com");

@@ -1,4 +1,4 @@
-//! Requests and answers on the wire, with what is known of a request that got no answer.
+//! Sends requests over HTTP, and distinguishes a request that was not sent from one that got no response.
 
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
@@ -16,12 +16,12 @@ use super::sign::{self, Credentials, Service, Unsigned};
 use crate::clock;
 use crate::history::{Condition, Entry, Outcome};
 
-/// Where to connect: `host:port`, spoken to without TLS.
+/// An address as `host:port`, for plain HTTP.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint(pub String);
 
 impl Endpoint {
-    /// From a URL such as `http://127.0.0.1:3900`.
+    /// Parses a URL such as `http://127.0.0.1:3900`.
     pub fn from_url(url: &str) -> Option<Self> {
         let uri: Uri = url.trim().parse().ok()?;
         (uri.scheme_str() == Some("http")).then(|| uri.authority().map(|authority| Endpoint(authority.to_string())))?
@@ -43,16 +43,16 @@ pub struct Request {
 /// Whether a signature covers the body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Payload {
-    /// It does: a pass of SHA-256 at either end.
+    /// The body is signed, which costs a SHA-256 pass on both the client and the server.
     Signed,
-    /// It does not.
+    /// The body is not signed.
     Unsigned,
-    /// Nor here, where the body comes in chunks with a trailer.
+    /// The body is not signed, and is sent in chunks with a trailer.
     UnsignedChunks,
 }
 
 impl Request {
-    /// About an object, or about the bucket when the key is empty.
+    /// A request for an object, or for the bucket if the key is empty.
     pub fn new(method: Method, bucket: &str, key: &str) -> Self {
         let path = if key.is_empty() {
             format!("/{bucket}")
@@ -78,13 +78,13 @@ impl Request {
         }
     }
 
-    /// Adds a parameter.
+    /// Adds a query parameter.
     pub fn with_query(mut self, name: &str, value: &str) -> Self {
         self.query.push((name.to_owned(), value.to_owned()));
         self
     }
 
-    /// Adds a header; the name in lower case.
+    /// Adds a header, whose name must be in lower case.
     pub fn with_header(mut self, name: &str, value: String) -> Self {
         self.headers.push((name.to_owned(), value));
         self
@@ -96,7 +96,7 @@ impl Request {
         self
     }
 
-    /// Sets the body, which the signature leaves out.
+    /// Sets a body that the signature does not cover.
     pub fn with_unsigned_body(mut self, body: Bytes) -> Self {
         self.payload = Payload::Unsigned;
         self.with_body(body)
@@ -113,7 +113,7 @@ impl Request {
         }
     }
 
-    fn sign(&self, host: &str, who: &Credentials) -> Result<hyper::Request<Full<Bytes>>, hyper::http::Error> {
+    fn sign(&self, host: &str, credentials: &Credentials) -> Result<hyper::Request<Full<Bytes>>, hyper::http::Error> {
         let mut headers = self.headers.clone();
         headers.push(("host".to_owned(), host.to_owned()));
         let (method, path, query, body) = (self.method.as_str(), &self.path, &self.query, &self.body);
@@ -127,7 +127,7 @@ impl Request {
                 body,
                 payload: self.payload,
             },
-            who,
+            credentials,
             clock::date(),
         );
         let uri = match sign::escape_query(query) {
@@ -141,14 +141,14 @@ impl Request {
     }
 }
 
-/// What is asked of what, for people.
+/// The method and the path.
 impl Display for Request {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.method, self.path)
     }
 }
 
-/// A complete answer.
+/// A complete response.
 #[derive(Debug)]
 pub struct Reply {
     /// Its status.
@@ -160,17 +160,17 @@ pub struct Reply {
 }
 
 impl Reply {
-    /// The entity tag without quotes.
+    /// The ETag without quotes.
     pub fn tag(&self) -> Option<String> {
         Some(self.headers.get("etag")?.to_str().ok()?.trim_matches('"').to_owned())
     }
 
-    /// Whether the body of an error names this code.
-    pub fn says(&self, code: &str) -> bool {
+    /// Whether the body contains this S3 error code.
+    pub fn has_code(&self, code: &str) -> bool {
         String::from_utf8_lossy(&self.body).contains(&format!("<Code>{code}</Code>"))
     }
 
-    /// Status and error code, for people.
+    /// The status and the S3 error code, for messages.
     pub fn describe(&self) -> String {
         let body = String::from_utf8_lossy(&self.body);
         let code = body
@@ -182,19 +182,19 @@ impl Reply {
     }
 }
 
-/// Why there is no answer.
+/// Why there is no response.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
-    /// Nothing reached the server; nothing was changed.
+    /// The request did not reach the server, so it had no effect.
     #[error("not sent: {0}")]
     NotSent(String),
-    /// The server may have carried out the request, or may still do so.
-    #[error("no answer: {0}")]
+    /// The server may have executed the request, or may still do so.
+    #[error("no response: {0}")]
     NoAnswer(String),
 }
 
 impl Failure {
-    /// The same for the history.
+    /// The corresponding outcome in a history.
     pub fn outcome(&self) -> Outcome {
         match self {
             Failure::NotSent(why) => Outcome::Failed { why: why.clone() },
@@ -203,7 +203,7 @@ impl Failure {
     }
 }
 
-/// A connection to one endpoint, opened when needed and kept while it is good.
+/// A connection to one endpoint, which is opened on demand and reused until it fails.
 pub struct Connection {
     endpoint: Endpoint,
     open: Option<Open>,
@@ -211,11 +211,11 @@ pub struct Connection {
 
 struct Open {
     sender: SendRequest<Full<Bytes>>,
-    /// Moves the bytes; ends with this value.
+    /// The task that drives the connection. It is aborted when this is dropped.
     _driver: JoinSet<()>,
 }
 
-/// What becomes of the bodies of answers.
+/// Whether the body of a response is kept.
 #[derive(Clone, Copy)]
 enum Bodies {
     Kept,
@@ -223,35 +223,42 @@ enum Bodies {
 }
 
 impl Connection {
-    /// A connection to be.
+    /// Creates a connection, without opening it yet.
     pub fn new(endpoint: Endpoint) -> Self {
         Connection { endpoint, open: None }
     }
 
-    /// Sends one request and waits for the whole answer.
-    pub async fn exchange(&mut self, request: &Request, who: &Credentials, limit: Duration) -> Result<Reply, Failure> {
-        self.ask(request, who, limit, Bodies::Kept).await
+    /// Sends one request and waits for the complete response.
+    pub async fn exchange(
+        &mut self,
+        request: &Request,
+        credentials: &Credentials,
+        limit: Duration,
+    ) -> Result<Reply, Failure> {
+        self.send(request, credentials, limit, Bodies::Kept).await
     }
 
-    /// The same where the answer's body is not wanted: it is dropped as it comes.
+    /// Like [`Connection::exchange`], but discards the body of the response as it arrives.
     pub async fn exchange_unread(
         &mut self,
         request: &Request,
-        who: &Credentials,
+        credentials: &Credentials,
         limit: Duration,
     ) -> Result<Reply, Failure> {
-        self.ask(request, who, limit, Bodies::Dropped).await
+        self.send(request, credentials, limit, Bodies::Dropped).await
     }
 
-    async fn ask(
+    async fn send(
         &mut self,
         request: &Request,
-        who: &Credentials,
+        credentials: &Credentials,
         limit: Duration,
         bodies: Bodies,
     ) -> Result<Reply, Failure> {
         let not_sent = |error: &dyn Display| Failure::NotSent(error.to_string());
-        let signed = request.sign(&self.endpoint.0, who).map_err(|error| not_sent(&error))?;
+        let signed = request
+            .sign(&self.endpoint.0, credentials)
+            .map_err(|error| not_sent(&error))?;
         let mut open = match self.open.take() {
             Some(open) if open.sender.is_ready() => open,
             Some(_) | None => connect(&self.endpoint, limit).await?,
@@ -276,7 +283,7 @@ async fn connect(endpoint: &Endpoint, limit: Duration) -> Result<Open, Failure> 
         .map_err(|error| not_sent(&error))?;
     let mut driver = JoinSet::new();
     driver.spawn(async {
-        // What goes wrong here shows at the request as well.
+        // An error here also fails the request.
         let _ = connection.await;
     });
     Ok(Open {
@@ -290,14 +297,14 @@ async fn receive(
     request: hyper::Request<Full<Bytes>>,
     bodies: Bodies,
 ) -> Result<Reply, Failure> {
-    let answer = sender
+    let response = sender
         .try_send_request(request)
         .await
         .map_err(|mut error| match error.take_message() {
             Some(_) => Failure::NotSent(error.into_error().to_string()),
             None => Failure::NoAnswer(error.into_error().to_string()),
         })?;
-    let (head, mut body) = answer.into_parts();
+    let (head, mut body) = response.into_parts();
     let no_answer = |error: hyper::Error| Failure::NoAnswer(error.to_string());
     let body = match bodies {
         Bodies::Kept => body.collect().await.map_err(no_answer)?.to_bytes(),
@@ -315,16 +322,16 @@ async fn receive(
     })
 }
 
-/// Asks an endpoint whether it serves, and what it has to say about that.
+/// Requests `/health`, and returns the status and the body.
 pub async fn health(endpoint: &Endpoint, limit: Duration) -> Result<(StatusCode, String), Failure> {
     let request = hyper::Request::get("/health")
         .header("host", &endpoint.0)
         .body(Full::new(Bytes::new()));
     let request = request.map_err(|error| Failure::NotSent(error.to_string()))?;
     let mut open = connect(endpoint, limit).await?;
-    let answer = tokio::time::timeout(limit, receive(&mut open.sender, request, Bodies::Kept)).await;
-    answer
-        .map_err(|_| Failure::NoAnswer("no word about its health".to_owned()))?
+    let response = tokio::time::timeout(limit, receive(&mut open.sender, request, Bodies::Kept)).await;
+    response
+        .map_err(|_| Failure::NoAnswer("the health check timed out".to_owned()))?
         .map(|reply| (reply.status, String::from_utf8_lossy(&reply.body).into_owned()))
 }
 
@@ -345,7 +352,7 @@ struct Contents {
     tag: String,
 }
 
-/// The page of a listing, and the token of the next one.
+/// Parses a listing page, and returns it with the token of the next one.
 pub(crate) fn page(reply: &Reply, after: &str) -> (Outcome, Option<String>) {
     let text = String::from_utf8_lossy(&reply.body);
     let result: ListBucketResult = match quick_xml::de::from_str(&text) {
@@ -353,7 +360,7 @@ pub(crate) fn page(reply: &Reply, after: &str) -> (Outcome, Option<String>) {
         Err(error) => {
             return (
                 Outcome::Unknown {
-                    why: format!("a page that cannot be read: {error}"),
+                    why: format!("invalid listing page: {error}"),
                 },
                 None,
             );

@@ -1,4 +1,4 @@
-//! Objects that are uploaded in two parts, the first as small as S3 allows.
+//! Copies, and multipart uploads of two parts, of which the first has the minimum size.
 
 use bytes::Bytes;
 use hyper::{Method, StatusCode};
@@ -7,13 +7,13 @@ use md5::{Digest, Md5};
 use super::{Reply, Session, tag_of};
 use crate::history::{Action, Condition, Outcome};
 
-/// All parts but the last have this size at least.
+/// The minimum size of every part except the last.
 pub const PART_MIN_BYTES: usize = 5 << 20;
-/// How often a part is sent whose answer did not come.
+/// The maximum number of attempts to upload a part.
 const TRIES: usize = 5;
 
 impl Session {
-    /// Copies an object whose entity tag is known within the bucket.
+    /// Copies an object within the bucket. `value` is its known ETag.
     pub async fn copy(&mut self, from: &str, key: &str, value: String) -> Outcome {
         let from = format!("/{}/{from}", self.target.bucket);
         let request = self.request(Method::PUT, key).with_header("x-amz-copy-source", from);
@@ -25,20 +25,20 @@ impl Session {
         self.write(action, &request).await.0
     }
 
-    /// Uploads an object in parts. It is there when they are completed: only that goes into the history, under the entity tag
-    /// that S3 gives such objects, the MD5 of the MD5s of the parts and their number.
+    /// Performs a multipart upload. Only its completion is recorded in the history, because that creates the object.
+    /// The value is the multipart ETag: the MD5 of the parts' MD5s, followed by the number of parts.
     pub async fn upload(&mut self, key: &str, parts: [Bytes; 2], condition: Condition) -> Outcome {
-        let not_begun = |what: &str| Outcome::Failed {
-            why: format!("nothing was completed: {what}"),
+        let not_completed = |what: &str| Outcome::Failed {
+            why: format!("the upload was not completed: {what}"),
         };
         let begin = self.request(Method::POST, key).with_query("uploads", "");
-        let Some(upload) = self.ask(&begin).await.answer.ok().as_ref().and_then(upload_id) else {
-            return not_begun("no upload was begun");
+        let Some(upload) = self.send(&begin).await.response.ok().as_ref().and_then(upload_id) else {
+            return not_completed("it could not be initiated");
         };
         let (mut digests, mut named) = (Md5::new(), String::new());
         for (number, part) in (1..).zip(&parts) {
             if !self.send_part(key, &upload, number, part).await {
-                return not_begun("a part was not stored");
+                return not_completed("a part was not stored");
             }
             digests.update(Md5::digest(part));
             let tag = tag_of(part);
@@ -54,7 +54,7 @@ impl Session {
         self.write(Action::Put { key, value, condition }, &complete).await.0
     }
 
-    /// A part may be sent again and again.
+    /// Uploads a part with retries, which is safe because that is idempotent.
     async fn send_part(&mut self, key: &str, upload: &str, number: u32, part: &Bytes) -> bool {
         let request = self
             .request(Method::PUT, key)
@@ -62,9 +62,9 @@ impl Session {
         let request = request.with_query("uploadId", upload).with_unsigned_body(part.clone());
         for _ in 0..TRIES {
             if self
-                .ask(&request)
+                .send(&request)
                 .await
-                .answer
+                .response
                 .is_ok_and(|reply| reply.status == StatusCode::OK)
             {
                 return true;

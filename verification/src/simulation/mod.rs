@@ -1,39 +1,41 @@
-//! Whole nodes under a seed: many clients, much harm, then peace, in which everything must be well again.
+//! Deterministic simulation of complete nodes, with concurrent clients and injected faults.
 //!
-//! A run has two phases. In the *safety phase* clients put, read, delete, copy, list and upload in parts through several
-//! nodes, while nodes crash at any await point and come back with what was durable, links are cut (also in one direction
-//! only), messages are lost, doubled and late, disks are full or slow or fail, clocks are wrong, and layouts follow each
-//! other. Then all harm ends, and in the *healing phase* every operation must succeed again, every key must read the same
-//! through every node, and also when any one node is away. What clients were told in both goes to the checkers of [`history`](crate::history).
+//! A run has two phases:
 //!
-//! A *storm* ([`Weather`]) is shorter: layouts follow each other as fast as they can over links that are late, and what lies
-//! on the disks is held against what clients were told all the while. Where there is *plenty*, a bucket holds thousands of
-//! keys from the start. In *decay*, files of one node are corrupted, truncated and lost. With *versions*, clients use versioned
-//! buckets instead, and with *K2V* they use items. With *shards*, ranges of keys move between shards. With *reads*,
-//! single replicas serve most reads. With *dates*, clocks are wrong by years, and with *snapshots* a node is restored from one.
+//! 1. In the *fault phase*, clients put, read, delete, copy, list and run multipart uploads through several nodes.
+//!    Meanwhile nodes crash at any await point and restart with their durable state, links are cut in one or both
+//!    directions, messages are lost, duplicated and delayed, disks fill up, slow down and fail, clocks are skewed, and
+//!    the layout changes.
+//! 2. In the *recovery phase*, all faults have ended. Every operation must succeed again, and every key must have the
+//!    same value through every node, even while any one node is down.
 //!
-//! The nodes are the ones that the binary runs, from the object store down to the rules of `trellis-spec`; only network,
-//! disks, clock and randomness are twins. Everything that chance decides is drawn from one seed: the same seed gives the
-//! same run, to the last poll. [`Sabotage`] puts a bug between a node and its disk, or between
-//! two nodes, to see that the run notices.
+//! The checkers in [`history`](crate::history) validate the responses from both phases.
+//!
+//! The [`FaultProfile`] selects the workload and the faults. For example, a *storm* is a short run with rapid layout
+//! changes over delayed links, in which the disks are continuously compared with the acknowledged operations.
+//!
+//! The nodes are those that the binary runs, from the object store down to the rules of `trellis-spec`. Only the
+//! network, disks, clocks and randomness are simulated. Every random choice is drawn from one seed, so the same seed
+//! gives the same run, down to the order of polls. [`Sabotage`] injects a bug between a node and its disk, or between
+//! two nodes, to confirm that the checks detect it.
 
 mod backup;
 mod checks;
 mod clients;
 mod cluster;
+mod config;
 mod dates;
-mod design;
 mod faults;
 mod inspection;
+mod interceptor;
 mod items;
 mod reads;
 mod records;
 mod sabotage;
 pub mod scenario;
 mod shards;
-mod site;
+mod slot;
 mod snapshots;
-mod stage;
 mod versions;
 
 use std::any::Any;
@@ -50,102 +52,103 @@ use trellis_s3api::bucket::BucketInfo;
 
 use crate::history::anomaly::Kind;
 use crate::history::{self, Operation};
-use checks::healing;
+use checks::recovery;
 use clients::client::Client;
-use clients::stock;
+use clients::preload;
 use cluster::SimulatedCluster;
-use design::dice::Dice;
-use design::shape::Shape;
-use faults::{harm, relayout};
-use records::account::Account;
+use config::params::Params;
+use config::sim::SimHandle;
+use faults::{inject, relayout};
 use records::journal::Journal;
 use records::ledger::Ledger;
 use records::recording::Recording;
+use records::reporter::Reporter;
 
-pub use design::setup::{Field, Scale, Setup, Weather};
-pub use design::shrink::shrink;
+pub use config::setup::{FaultClass, FaultProfile, Scale, Setup};
+pub use config::shrink::shrink;
 pub use items::ITEM_OPERATIONS;
 pub use reads::SEEDED_READ_BUGS;
-pub use records::journal::Harm;
-pub use records::tally::Tally;
+pub use records::counters::Counters;
+pub use records::journal::InjectedFault;
 pub use sabotage::Sabotage;
 pub use versions::VERSIONED_OPERATIONS;
 
 /// How a run ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ending {
-    /// Everybody was asked in the end.
+    /// The run reached its final checks.
     Regular,
-    /// Something panicked, or it stood still.
-    BrokenOff,
+    /// A task panicked, or the run stopped making progress.
+    Aborted,
 }
 
-/// What came of a run.
+/// The result of a run.
 #[derive(Debug)]
 pub struct Run {
-    /// Which it was.
+    /// The inputs that reproduce it.
     pub setup: Setup,
     /// How it ended.
     pub ending: Ending,
-    /// Equal for equal runs.
+    /// A hash of the run's events, which is equal for identical runs.
     pub digest: u64,
-    /// The sizes and habits that were drawn for it, in words.
-    pub shape: String,
-    /// How long it was for those inside.
+    /// The parameters that were drawn for it, formatted for display.
+    pub params: String,
+    /// The simulated duration.
     pub virtual_time: Duration,
-    /// What clients asked and were told.
+    /// The clients' requests and responses.
     pub history: Vec<Operation>,
-    /// What was done to the cluster, and when.
-    pub harms: Vec<Harm>,
-    /// What is wrong, in words; empty when all is well.
-    pub faults: Vec<String>,
-    /// Of which kinds are those that the history shows.
+    /// The injected faults, with their times.
+    pub faults: Vec<InjectedFault>,
+    /// Descriptions of the violations. Empty if the run passed.
+    pub violations: Vec<String>,
+    /// The kinds of the anomalies in the history.
     pub kinds: BTreeSet<Kind>,
-    /// How often what happened.
-    pub tally: Tally,
+    /// How often each event occurred.
+    pub counters: Counters,
 }
 
-/// What everybody in a run shares.
+/// The state that all clients, fault injectors and checks of a run share.
 #[derive(Clone)]
 pub(crate) struct World {
-    dice: Dice,
-    shape: Shape,
+    sim: SimHandle,
+    params: Params,
     cluster: Arc<SimulatedCluster>,
     journal: Journal,
     ledger: Ledger,
-    tally: Tally,
+    counters: Counters,
 }
 
-/// What is left of a run that breaks off.
-struct Remains {
-    shape: String,
+/// The records that remain available if a run aborts.
+struct PartialRun {
+    params: String,
     journal: Journal,
-    tally: Tally,
+    counters: Counters,
 }
 
-/// Runs one seed to its end. Where a node panics, and where a run stands still, it ends early, and that is its fault.
+/// Runs one seed. If a node panics or the run stops making progress, the run ends early and reports that as a
+/// violation.
 pub fn run(setup: Setup) -> Run {
     attempt(setup, scenario)
 }
 
-fn attempt(setup: Setup, course: impl AsyncFnOnce(Setup, Simulation, World) -> Run) -> Run {
-    let (of, remains) = (setup.clone(), Arc::new(OnceLock::new()));
-    let kept = Arc::clone(&remains);
+fn attempt(setup: Setup, scenario: impl AsyncFnOnce(Setup, Simulation, World) -> Run) -> Run {
+    let (of, partial) = (setup.clone(), Arc::new(OnceLock::new()));
+    let kept = Arc::clone(&partial);
     let ended = catch_unwind(AssertUnwindSafe(|| {
         Simulation::run(setup.seed, async move |simulation| {
             let world = World::begin(&setup, &simulation, &Recording::off());
-            _ = kept.set(Remains {
-                shape: format!("{:?}", world.shape),
+            _ = kept.set(PartialRun {
+                params: format!("{:?}", world.params),
                 journal: world.journal.clone(),
-                tally: world.tally.clone(),
+                counters: world.counters.clone(),
             });
-            course(setup, simulation, world).await
+            scenario(setup, simulation, world).await
         })
     }));
-    ended.unwrap_or_else(|panic| Run::broken_off(of, remains.get(), panic.as_ref()))
+    ended.unwrap_or_else(|panic| Run::aborted(of, partial.get(), panic.as_ref()))
 }
 
-/// The same, with the traces that the nodes recorded.
+/// Like [`run`], but also returns the traces that the nodes recorded. A panic is not caught.
 pub fn run_recorded(setup: Setup) -> (Run, Vec<Part>) {
     let (seed, recording) = (setup.seed, Recording::on());
     let recorded = recording.clone();
@@ -157,17 +160,26 @@ pub fn run_recorded(setup: Setup) -> (Run, Vec<Part>) {
 }
 
 async fn scenario(setup: Setup, simulation: Simulation, world: World) -> Run {
-    let is_versioned = match world.shape.local_reads {
+    let is_versioned = match world.params.local_reads {
         Some(reads) if !reads.is_versioned => return Box::pin(reads::scenario(setup, simulation, world, reads)).await,
         Some(_) => true,
-        None => world.shape.sharding.is_some_and(|sharding| sharding.is_versioned),
+        None => world.params.sharding.is_some_and(|sharding| sharding.is_versioned),
     };
-    match if is_versioned { Weather::Versions } else { setup.weather } {
-        Weather::Versions => return versions::scenario(setup, simulation, world).await,
-        Weather::K2v => return items::scenario(setup, simulation, world).await,
-        Weather::Dates => Box::pin(dates::scenario(&world, &simulation)).await,
-        Weather::Snapshots => Box::pin(snapshots::scenario(&world, &simulation)).await,
-        Weather::Varied | Weather::Storm | Weather::Plenty | Weather::Decay | Weather::Shards | Weather::Reads => {
+    match if is_versioned {
+        FaultProfile::Versions
+    } else {
+        setup.profile
+    } {
+        FaultProfile::Versions => return versions::scenario(setup, simulation, world).await,
+        FaultProfile::K2v => return items::scenario(setup, simulation, world).await,
+        FaultProfile::Dates => Box::pin(dates::scenario(&world, &simulation)).await,
+        FaultProfile::Snapshots => Box::pin(snapshots::scenario(&world, &simulation)).await,
+        FaultProfile::Varied
+        | FaultProfile::Storm
+        | FaultProfile::Plenty
+        | FaultProfile::Decay
+        | FaultProfile::Shards
+        | FaultProfile::Reads => {
             Box::pin(ordinary_scenario(&world, &simulation)).await;
         }
     }
@@ -175,147 +187,153 @@ async fn scenario(setup: Setup, simulation: Simulation, world: World) -> Run {
 }
 
 async fn ordinary_scenario(world: &World, simulation: &Simulation) {
-    healing::begin(world).await;
-    if world.shape.weather == Weather::Plenty {
-        stock::fill(world).await;
+    recovery::set_up(world).await;
+    if world.params.profile == FaultProfile::Plenty {
+        preload::fill(world).await;
     }
     let is_over = Cell::new(false);
-    let troubled = async {
-        safety_phase(world, simulation).await;
-        harm::end(world).await;
+    let faulty = async {
+        fault_phase(world, simulation).await;
+        inject::end(world).await;
         relayout::settle(world).await;
         is_over.set(true);
     };
-    match world.shape.weather {
-        Weather::Varied
-        | Weather::Plenty
-        | Weather::Decay
-        | Weather::Versions
-        | Weather::K2v
-        | Weather::Shards
-        | Weather::Reads
-        | Weather::Dates
-        | Weather::Snapshots => troubled.await,
-        Weather::Storm => {
+    match world.params.profile {
+        FaultProfile::Varied
+        | FaultProfile::Plenty
+        | FaultProfile::Decay
+        | FaultProfile::Versions
+        | FaultProfile::K2v
+        | FaultProfile::Shards
+        | FaultProfile::Reads
+        | FaultProfile::Dates
+        | FaultProfile::Snapshots => faulty.await,
+        FaultProfile::Storm => {
             _ = tokio::join!(
-                troubled,
-                inspection::go_on(world, &is_over),
-                inspection::question(world, &is_over),
+                faulty,
+                inspection::run(world, &is_over),
+                inspection::poll_redundancy(world, &is_over),
             )
         }
     }
-    healing::prove(world).await;
+    recovery::verify(world).await;
 }
 
-/// Checks the history, and collects the faults of the run.
+/// Checks the history, and collects the violations of the run.
 fn conclude(setup: Setup, simulation: &Simulation, world: World) -> Run {
-    let (complaints, harms) = (world.journal.complaints(), world.journal.harms());
+    let (failures, faults) = (world.journal.failures(), world.journal.faults());
     let (history, _) = world.journal.take();
     let verdict = history::check(&history);
-    let account = Account {
+    let reporter = Reporter {
         history: &history,
-        harms: &harms,
+        faults: &faults,
     };
-    let mut faults = account.complaints(&complaints);
-    faults.extend(account.anomalies(&verdict));
+    let mut violations = reporter.failures(&failures);
+    violations.extend(reporter.anomalies(&verdict));
     world
-        .tally
+        .counters
         .add("keys whose history was decided", verdict.keys - verdict.undecided.len());
     world
-        .tally
-        .add("keys whose history was too entangled", verdict.undecided.len());
+        .counters
+        .add("keys whose history was undecided", verdict.undecided.len());
     Run {
         setup,
         ending: Ending::Regular,
         digest: simulation.digest(),
-        shape: format!("{:?}", world.shape),
+        params: format!("{:?}", world.params),
         virtual_time: simulation.now(),
         history,
-        harms,
         faults,
+        violations,
         kinds: verdict.findings.iter().map(|finding| finding.kind).collect(),
-        tally: world.tally,
+        counters: world.counters,
     }
 }
 
-/// Clients do what they do and harm is done, until the clients have had enough.
-async fn safety_phase(world: &World, simulation: &Simulation) {
-    let crowd = simulation.node("clients");
-    let until = simulation.now() + world.shape.safety;
-    let harm = crowd.run(harm::go_on(world.clone(), until));
-    let work = Box::pin(async { tokio::join!(run_clients(world, simulation, 1, until), harm) });
-    let active_key = |_: &BucketInfo| world.key(world.dice.below(world.shape.keys));
+/// Runs the clients and the fault injectors until the fault phase ends.
+async fn fault_phase(world: &World, simulation: &Simulation) {
+    let client_host = simulation.node("clients");
+    let until = simulation.now() + world.params.fault_time;
+    let injection = client_host.run(inject::run(world.clone(), until));
+    let work = Box::pin(async { tokio::join!(run_clients(world, simulation, 1, until), injection) });
+    let active_key = |_: &BucketInfo| world.key(world.sim.below(world.params.keys));
     _ = shards::with_operator(world, until, &active_key, work).await;
 }
 
-/// Runs the ordinary clients until then. Their numbers start at `first`, and must not have been used before.
+/// Runs the ordinary clients until `until`. Their numbers start at `first`, and must not have been used before.
 async fn run_clients(world: &World, simulation: &Simulation, first: u32, until: Duration) {
-    let crowd = simulation.node("clients");
-    let clients = (first..first + world.shape.clients).map(|number| crowd.run(Client::new(number, world).run(until)));
+    let client_host = simulation.node("clients");
+    let clients =
+        (first..first + world.params.clients).map(|number| client_host.run(Client::new(number, world).run(until)));
     let ended = join_all(clients).await;
     assert!(ended.iter().all(Result::is_ok), "clients do not crash");
 }
 
 impl World {
     fn begin(setup: &Setup, simulation: &Simulation, recording: &Recording) -> Self {
-        let dice = Dice::new(simulation);
-        let shape = Shape::draw(&dice, setup);
-        let (tally, journal) = (Tally::default(), Journal::new(simulation));
-        let cluster = SimulatedCluster::new(simulation, &shape, setup.sabotage, recording, &tally);
+        let sim = SimHandle::new(simulation);
+        let params = Params::draw(&sim, setup);
+        let (counters, journal) = (Counters::default(), Journal::new(simulation));
+        let cluster = SimulatedCluster::new(simulation, &params, setup.sabotage, recording, &counters);
         World {
-            dice,
-            shape,
+            sim,
+            params,
             cluster: Arc::new(cluster),
             journal,
             ledger: Ledger::default(),
-            tally,
+            counters,
         }
     }
 
-    /// The number of the keys that are in use now.
+    /// The number of the set of keys that is currently in use.
     fn epoch(&self) -> u128 {
-        self.dice.now().as_millis() / self.shape.epoch.as_millis().max(1)
+        self.sim.now().as_millis() / self.params.epoch.as_millis().max(1)
     }
 
-    /// One of these keys.
+    /// A key from the current set.
     fn key(&self, number: usize) -> String {
         format!("{:04}/{number:02}", self.epoch())
     }
 }
 
 impl Run {
-    /// A run that broke off: what the panic says, and what was done before. Nothing was done if not even the cluster was
-    /// set up.
-    fn broken_off(setup: Setup, remains: Option<&Remains>, panic: &(dyn Any + Send)) -> Self {
+    /// The result of an aborted run: the panic message and the preceding faults. `partial` is `None` if the cluster
+    /// could not even be created.
+    fn aborted(setup: Setup, partial: Option<&PartialRun>, panic: &(dyn Any + Send)) -> Self {
         let text = panic.downcast_ref::<String>().map(String::as_str);
-        let said = text.or_else(|| panic.downcast_ref::<&str>().copied());
+        let message = text.or_else(|| panic.downcast_ref::<&str>().copied());
         let mut run = Run {
             setup,
-            ending: Ending::BrokenOff,
+            ending: Ending::Aborted,
             digest: 0,
-            shape: String::new(),
+            params: String::new(),
             virtual_time: Duration::ZERO,
             history: Vec::new(),
-            harms: Vec::new(),
-            faults: vec![format!("PANIC: {}", said.unwrap_or("see above"))],
+            faults: Vec::new(),
+            violations: vec![format!("PANIC: {}", message.unwrap_or("see above"))],
             kinds: BTreeSet::new(),
-            tally: Tally::default(),
+            counters: Counters::default(),
         };
-        if let Some(Remains { shape, journal, tally }) = remains {
-            run.shape.clone_from(shape);
+        if let Some(PartialRun {
+            params,
+            journal,
+            counters,
+        }) = partial
+        {
+            run.params.clone_from(params);
             run.virtual_time = journal.latest();
-            run.harms = journal.harms();
+            run.faults = journal.faults();
             run.history = journal.take().0;
-            run.tally = tally.clone();
-            let (history, harms) = (&run.history, &run.harms);
-            run.faults[0] += &format!("\n{}", Account { history, harms }.harm_until(Duration::MAX));
+            run.counters = counters.clone();
+            let (history, faults) = (&run.history, &run.faults);
+            run.violations[0] += &format!("\n{}", Reporter { history, faults }.faults_until(Duration::MAX));
         }
         run
     }
 
-    /// Whether nothing is wrong.
+    /// Whether the run passed.
     pub fn is_good(&self) -> bool {
-        self.faults.is_empty()
+        self.violations.is_empty()
     }
 }
 
@@ -324,20 +342,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_run_that_breaks_off_tells_what_was_done_before() {
+    fn aborted_run_reports_the_preceding_faults() {
         let run = attempt(Setup::new(1, 1), async |_, _, world| {
-            world.journal.harm("node 1 is cut off".to_owned());
-            world.tally.count("a node was cut off");
-            panic!("a node fell over")
+            world.journal.log_fault("node 1 is cut off".to_owned());
+            world.counters.count("a node was cut off");
+            panic!("a node failed")
         });
-        assert_eq!((run.ending, run.harms.len()), (Ending::BrokenOff, 1));
-        assert_eq!(run.tally.of("a node was cut off"), 1);
-        let [fault] = &run.faults[..] else {
-            panic!("{:?}", run.faults)
+        assert_eq!((run.ending, run.faults.len()), (Ending::Aborted, 1));
+        assert_eq!(run.counters.of("a node was cut off"), 1);
+        let [violation] = &run.violations[..] else {
+            panic!("{:?}", run.violations)
         };
         assert!(
-            fault.starts_with("PANIC: a node fell over") && fault.contains("node 1 is cut off"),
-            "{fault}"
+            violation.starts_with("PANIC: a node failed") && violation.contains("node 1 is cut off"),
+            "{violation}"
         );
     }
 }

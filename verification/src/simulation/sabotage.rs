@@ -1,4 +1,4 @@
-//! Bugs between a node and its disk, or between two nodes, to see that a run notices them.
+//! Bugs that are injected between a node and its disk, or between two nodes, to confirm that a run detects them.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
@@ -8,9 +8,9 @@ use bytes::Bytes;
 use clap::ValueEnum;
 use trellis_node::env::{Boxed, Env};
 use trellis_node::link::Message;
-use trellis_node::storage::{Batch, Position, Rows, RowsError, Taking, Verification, Versioned};
+use trellis_node::storage::{Batch, Position, Rows, RowsError, Verification, Versioned, WriteAdmission};
 use trellis_spec::layout::Pulled;
-use trellis_spec::peer::{Answer, Call};
+use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::register::{Content, Request};
 use trellis_spec::row::RowKey;
 use trellis_spec::stamp::Stamp;
@@ -20,7 +20,7 @@ use super::backup::LAYOUTS;
 /// The prefix of the message that notifies a replica of the writes that it missed.
 const MISSED_WRITES: &[u8] = br#"h{"missed""#;
 
-/// The bug that is put in.
+/// An injected bug.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Sabotage {
     /// None.
@@ -41,8 +41,8 @@ pub enum Sabotage {
 }
 
 impl Sabotage {
-    /// The rows as the node is to see them.
-    pub(crate) fn between(self, rows: Arc<dyn Rows>, env: &Env) -> Arc<dyn Rows> {
+    /// Wraps a node's row store, if this bug affects it.
+    pub(crate) fn wrap_rows(self, rows: Arc<dyn Rows>, env: &Env) -> Arc<dyn Rows> {
         match self {
             Sabotage::None | Sabotage::EmptyPulls | Sabotage::FalseReports => rows,
             Sabotage::EagerWrites | Sabotage::DirtyReads | Sabotage::LostBatches | Sabotage::OldCopies => {
@@ -56,7 +56,7 @@ impl Sabotage {
         }
     }
 
-    fn told<T>(self, found: Versioned<T>) -> Versioned<T> {
+    fn distort<T>(self, found: Versioned<T>) -> Versioned<T> {
         match self {
             Sabotage::DirtyReads => Versioned {
                 written_at: Position::default(),
@@ -91,10 +91,10 @@ impl MessageSabotage {
     }
 
     /// The reply that the caller receives in place of `reply`, if the sabotage changes it.
-    pub(crate) fn falsify(&self, call: &Call, reply: &Answer) -> Option<Answer> {
+    pub(crate) fn falsify(&self, call: &Call, reply: &CallReply) -> Option<CallReply> {
         let mut tombstones = self.tombstones.lock().unwrap_or_else(PoisonError::into_inner);
         match (self.sabotage, call, reply) {
-            (Sabotage::EmptyPulls, _, Answer::Pulled(_)) => Some(Answer::Pulled(Pulled {
+            (Sabotage::EmptyPulls, _, CallReply::Pulled(_)) => Some(CallReply::Pulled(Pulled {
                 rows: Vec::new(),
                 bound: None,
                 floor: Stamp::ZERO,
@@ -109,9 +109,9 @@ impl MessageSabotage {
                 None
             }
             // Only a report of exactly the tombstone's ballot permits a purge.
-            (Sabotage::FalseReports, Call::Report(keys), Answer::Reported(ballots)) => {
+            (Sabotage::FalseReports, Call::Report(keys), CallReply::Reported(ballots)) => {
                 let forged = |(key, ballot): (&RowKey, &Stamp)| *tombstones.get(key).unwrap_or(ballot);
-                Some(Answer::Reported(keys.iter().zip(ballots).map(forged).collect()))
+                Some(CallReply::Reported(keys.iter().zip(ballots).map(forged).collect()))
             }
             _ => None,
         }
@@ -136,13 +136,13 @@ struct Sabotaged {
     rows: Arc<dyn Rows>,
     env: Env,
     sabotage: Sabotage,
-    /// What rows held before their last change.
+    /// The value of each row before its last change.
     old: Mutex<BTreeMap<Bytes, Option<Bytes>>>,
 }
 
 impl Sabotaged {
-    /// Whether it is time for this bug, which happens once in `times`.
-    fn strikes(&self, sabotage: Sabotage, times: u64) -> bool {
+    /// Whether this bug is selected and triggers now, which it does once in `times` on average.
+    fn triggers(&self, sabotage: Sabotage, times: u64) -> bool {
         self.sabotage == sabotage && self.env.random_u64().is_multiple_of(times)
     }
 
@@ -153,22 +153,22 @@ impl Sabotaged {
 
 impl Rows for Sabotaged {
     fn get(&self, key: &[u8]) -> Result<Versioned<Option<Bytes>>, RowsError> {
-        let found = self.sabotage.told(self.rows.get(key)?);
+        let found = self.sabotage.distort(self.rows.get(key)?);
         let old = self.old().get(key).cloned();
         Ok(match old {
-            Some(value) if self.strikes(Sabotage::OldCopies, 50) => Versioned { value, ..found },
+            Some(value) if self.triggers(Sabotage::OldCopies, 50) => Versioned { value, ..found },
             Some(_) | None => found,
         })
     }
 
     fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Versioned<Vec<(Bytes, Bytes)>>, RowsError> {
-        Ok(self.sabotage.told(self.rows.scan(from, to, limit)?))
+        Ok(self.sabotage.distort(self.rows.scan(from, to, limit)?))
     }
 
     fn apply(&self, batch: Batch) -> Result<Position, RowsError> {
         // A node that has lost a layout may be unable to start, which would end the run before any check.
         let has_layout = || batch.iter().any(|(key, _)| key.first() == Some(&LAYOUTS));
-        if self.strikes(Sabotage::LostBatches, 100) && !has_layout() {
+        if self.triggers(Sabotage::LostBatches, 100) && !has_layout() {
             return self.rows.apply(Batch::new());
         }
         if self.sabotage == Sabotage::OldCopies {
@@ -184,7 +184,7 @@ impl Rows for Sabotaged {
         self.rows.verify(pass)
     }
 
-    fn taking(&self) -> Taking {
+    fn taking(&self) -> WriteAdmission {
         self.rows.taking()
     }
 

@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use trellis_node::testing::simulation::Simulation;
 
-use super::checks::healing;
-use super::clients::session::{Manners, Session, Size, Spot};
-use super::design::setup::Field;
+use super::checks::recovery;
+use super::clients::session::{ObjectPath, Session, Size, WaitMode};
+use super::config::setup::FaultClass;
 use super::faults::decay::{self, VICTIM};
-use super::faults::{harm, relayout};
+use super::faults::{inject, relayout};
 use super::{World, run_clients};
 use crate::history::Condition;
 
@@ -26,7 +26,7 @@ const CLIENTS_AFTER_REJECTION: u32 = 300;
 const NODES_MIN: usize = 3;
 /// The keys that have one value in the snapshot, and another one later.
 const KEYS: usize = 3;
-/// The commits that the snapshot lacks at least, and the most writes that are sent to cause them.
+/// The minimum number of commits that are missing from the snapshot, and the most writes that are sent to cause them.
 const LOST_COMMITS_MIN: u64 = 3;
 const WRITES_MAX: usize = 100;
 /// Several greeting intervals, in which connected nodes learn each other's state.
@@ -44,27 +44,27 @@ struct Restore<'a> {
 }
 
 pub(super) async fn scenario(world: &World, simulation: &Simulation) {
-    let dice = &world.dice;
-    healing::begin(world).await;
-    run_clients(world, simulation, 1, dice.now() + dice.up_to(world.shape.safety / 4)).await;
-    if world.cluster.len() >= NODES_MIN && !world.shape.spared.contains(&Field::Disks) {
+    let sim = &world.sim;
+    recovery::set_up(world).await;
+    run_clients(world, simulation, 1, sim.now() + sim.up_to(world.params.fault_time / 4)).await;
+    if world.cluster.len() >= NODES_MIN && !world.params.spared.contains(&FaultClass::Disks) {
         let restore = Restore::new(world, simulation);
         Box::pin(restore.restore_snapshot()).await;
-        let is_unnoticed = !restore.unaware.is_empty() && dice.percent(30);
-        if is_unnoticed || restore.has_crashes() && dice.percent(60) {
+        let is_unnoticed = !restore.unaware.is_empty() && sim.percent(30);
+        if is_unnoticed || restore.has_crashes() && sim.percent(60) {
             Box::pin(restore.run_without_witnesses(is_unnoticed)).await;
         }
         if !restore.meet_witness().await || is_unnoticed {
             return;
         }
         Box::pin(restore.restart_after_rejection()).await;
-        world.journal.harm(format!("node {VICTIM} gets a new machine"));
+        world.journal.log_fault(format!("node {VICTIM} gets a new machine"));
         world.cluster.replace_machine(VICTIM);
     }
-    harm::end(world).await;
+    inject::end(world).await;
     decay::finish(world).await;
     relayout::settle(world).await;
-    Box::pin(healing::prove(world)).await;
+    Box::pin(recovery::verify(world)).await;
 }
 
 impl<'a> Restore<'a> {
@@ -73,13 +73,13 @@ impl<'a> Restore<'a> {
         let mut restore = Restore {
             world,
             simulation,
-            session: Session::new(OPERATOR, world, Manners::Patient),
+            session: Session::new(OPERATOR, world, WaitMode::Forever),
             witnesses: (0..nodes).filter(|at| *at != VICTIM).collect(),
             unaware: Vec::new(),
         };
-        if restore.has_crashes() && world.dice.percent(70) {
-            for _ in 0..=world.dice.below((nodes - 1) / 2) {
-                let index = world.dice.below(restore.witnesses.len());
+        if restore.has_crashes() && world.sim.percent(70) {
+            for _ in 0..=world.sim.below((nodes - 1) / 2) {
+                let index = world.sim.below(restore.witnesses.len());
                 restore.unaware.push(restore.witnesses.remove(index));
             }
         }
@@ -87,31 +87,31 @@ impl<'a> Restore<'a> {
     }
 
     fn has_crashes(&self) -> bool {
-        !self.world.shape.spared.contains(&Field::Processes)
+        !self.world.params.spared.contains(&FaultClass::Processes)
     }
 
-    fn spot(&self, prefix: &str, number: usize) -> Spot {
-        Spot {
-            bucket: self.world.journal.lasting().expect("the run starts by creating it"),
+    fn path(&self, prefix: &str, number: usize) -> ObjectPath {
+        ObjectPath {
+            bucket: self.world.journal.main_bucket().expect("the run starts by creating it"),
             key: format!("{prefix}/{}", number % KEYS),
         }
     }
 
     async fn put(&self, prefix: &str, number: usize, size: Size) {
-        let spot = self.spot(prefix, number);
-        self.session.put(VICTIM, &spot, size, Condition::Always).await;
+        let path = self.path(prefix, number);
+        self.session.put(VICTIM, &path, size, Condition::Always).await;
     }
 
     fn stop(&self, nodes: &[usize]) {
         for &at in nodes.iter().filter(|at| self.world.cluster.is_up(**at)) {
-            self.world.journal.harm(format!("crash of {at}"));
+            self.world.journal.log_fault(format!("crash of {at}"));
             self.world.cluster.node(at).crash();
         }
     }
 
     fn start(&self, nodes: &[usize]) {
         for &at in nodes.iter().filter(|at| !self.world.cluster.is_up(**at)) {
-            self.world.journal.harm(format!("node {at} starts again"));
+            self.world.journal.log_fault(format!("node {at} starts again"));
             self.world.cluster.start(at);
         }
     }
@@ -123,20 +123,20 @@ impl<'a> Restore<'a> {
 
     /// Takes a snapshot, lets the node move on until its witnesses know that, and restores the snapshot.
     async fn restore_snapshot(&self) {
-        let (world, dice) = (self.world, &self.world.dice);
+        let (world, sim) = (self.world, &self.world.sim);
         for number in 0..KEYS {
             self.put("restored", number, Size::Small).await;
         }
         self.stop(&self.unaware);
-        dice.pause(GREETING_TIME).await;
+        sim.sleep_up_to(GREETING_TIME).await;
         let (snapshot, commits) = (world.cluster.snapshot(VICTIM), self.commits());
-        world.journal.harm(format!("snapshot of node {VICTIM}"));
-        if self.has_crashes() && dice.percent(30) {
-            world.tally.count("snapshots: the node restarted after the snapshot");
+        world.journal.log_fault(format!("snapshot of node {VICTIM}"));
+        if self.has_crashes() && sim.percent(30) {
+            world.counters.count("snapshots: the node restarted after the snapshot");
             world.cluster.start(VICTIM);
         }
-        if dice.percent(30) {
-            let until = dice.now() + dice.up_to(world.shape.safety / 4);
+        if sim.percent(30) {
+            let until = sim.now() + sim.up_to(world.params.fault_time / 4);
             run_clients(world, self.simulation, CLIENTS_AFTER_SNAPSHOT, until).await;
         }
         for number in (0..WRITES_MAX).take_while(|number| *number == 0 || self.commits() < commits + LOST_COMMITS_MIN) {
@@ -144,33 +144,35 @@ impl<'a> Restore<'a> {
             let size = if number < KEYS { Size::Small } else { Size::Large };
             self.put("restored", number, size).await;
         }
-        dice.wait(GREETING_TIME).await;
-        world.tally.count("snapshots: a node was restored");
+        sim.sleep(GREETING_TIME).await;
+        world.counters.count("snapshots: a node was restored");
         world
             .journal
-            .harm(format!("node {VICTIM} is restored from the snapshot"));
+            .log_fault(format!("node {VICTIM} is restored from the snapshot"));
         world.cluster.restore(VICTIM, snapshot);
     }
 
     /// Lets the restored node's log grow before any witness sees it: by restarts, and by writes if it has a majority.
     async fn run_without_witnesses(&self, with_unaware_peers: bool) {
-        let (world, dice) = (self.world, &self.world.dice);
+        let (world, sim) = (self.world, &self.world.sim);
         self.stop(&self.witnesses);
         self.start(&[VICTIM]);
         if with_unaware_peers {
-            world.tally.count("snapshots: only unaware peers were up");
+            world.counters.count("snapshots: only unaware peers were up");
             self.start(&self.unaware);
             for number in 0..2 * KEYS {
                 self.put("unnoticed", number, Size::Large).await;
             }
         }
-        let restarts = dice.below(RESTARTS_MAX + 1);
-        world.journal.harm(format!("node {VICTIM} restarts {restarts} times"));
+        let restarts = sim.below(RESTARTS_MAX + 1);
         world
-            .tally
+            .journal
+            .log_fault(format!("node {VICTIM} restarts {restarts} times"));
+        world
+            .counters
             .add("snapshots: the node restarted without a witness", restarts);
         for _ in 0..restarts {
-            dice.pause(RESTART_PAUSE_MAX).await;
+            sim.sleep_up_to(RESTART_PAUSE_MAX).await;
             world.cluster.start(VICTIM);
         }
     }
@@ -178,44 +180,44 @@ impl<'a> Restore<'a> {
     /// Connects the node to at least one witness, and returns whether it is then rejected.
     async fn meet_witness(&self) -> bool {
         let world = self.world;
-        self.start(&[VICTIM, *world.dice.pick(&self.witnesses)]);
-        world.dice.wait(GREETING_TIME).await;
+        self.start(&[VICTIM, *world.sim.pick(&self.witnesses)]);
+        world.sim.sleep(GREETING_TIME).await;
         let is_rejected = world.cluster.is_rejected(VICTIM);
         if is_rejected {
-            world.tally.count("snapshots: the node was rejected");
+            world.counters.count("snapshots: the node was rejected");
         } else {
             let problem = "a restored node serves, although a peer has seen its newer state";
-            world.journal.complain(problem.to_owned());
+            world.journal.fail(problem.to_owned());
         }
         is_rejected
     }
 
     /// Restarts the rejected node while clients run and any of its peers are down.
     async fn restart_after_rejection(&self) {
-        let (world, dice) = (self.world, &self.world.dice);
-        let until = dice.now() + world.shape.safety / 2;
+        let (world, sim) = (self.world, &self.world.sim);
+        let until = sim.now() + world.params.fault_time / 2;
         let restarts = async {
-            while dice.now() < until {
+            while sim.now() < until {
                 let peers = self.witnesses.iter().chain(&self.unaware).copied();
                 let (mut down, mut up): (Vec<usize>, Vec<usize>) =
-                    peers.partition(|_| self.has_crashes() && dice.percent(30));
-                if self.has_crashes() && dice.percent(40) {
+                    peers.partition(|_| self.has_crashes() && sim.percent(30));
+                if self.has_crashes() && sim.percent(40) {
                     world
-                        .tally
+                        .counters
                         .count("snapshots: a rejected node restarted without a witness");
                     (down, up) = (self.witnesses.clone(), self.unaware.clone());
                 }
                 self.stop(&down);
                 self.start(&up);
-                world.journal.harm(format!("node {VICTIM} restarts"));
+                world.journal.log_fault(format!("node {VICTIM} restarts"));
                 world.cluster.start(VICTIM);
-                dice.pause(GREETING_TIME / 4).await;
+                sim.sleep_up_to(GREETING_TIME / 4).await;
                 if !world.cluster.is_rejected(VICTIM) {
                     let problem = "a restored node serves again after it was rejected";
-                    return world.journal.complain(problem.to_owned());
+                    return world.journal.fail(problem.to_owned());
                 }
-                let spot = self.spot("restored", dice.below(KEYS));
-                self.session.get(dice.below(world.cluster.len()), &spot).await;
+                let path = self.path("restored", sim.below(KEYS));
+                self.session.get(sim.below(world.cluster.len()), &path).await;
             }
         };
         tokio::join!(

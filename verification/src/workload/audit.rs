@@ -1,9 +1,9 @@
-//! What is looked at when clients, harm and operators are done: is everything at full redundancy again, was the signal
-//! that says so telling the truth, and what becomes of nodes that left and come back?
+//! The checks after a run with layout changes: full redundancy must return, its report must be true, and a replaced
+//! node that restarts must do no damage.
 //!
-//! The signal is put to the test once more: a node that stores copies is stopped, objects are written meanwhile, and it
-//! is started again. The moment in which any node first claims that everything written until then is everywhere, all
-//! processes are stopped in their tracks and their disks are compared. A claim that comes too early is a fault.
+//! The report is then tested once more. A storage node is stopped, objects are written, and the node is restarted. As
+//! soon as any node reports that all those objects are fully replicated, all processes are paused and their disks are
+//! compared. A premature report is a violation.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,47 +12,54 @@ use bytes::Bytes;
 use fastrand::Rng;
 use serde_json::Value;
 
+use super::experiment::ExperimentError;
 use super::operator::Operator;
-use super::scene::SceneError;
 use super::{Outcome, prepare};
 use crate::clock::{self, Clock};
 use crate::cluster::{Cluster, ClusterError, Replaced};
-use crate::history::{Condition, Outcome as Told};
+use crate::history::{Condition, Outcome as Response};
 use crate::s3client::Recorder;
 
-/// How long it may take until everything is everywhere, and nodes have found out by themselves: longer than the pause between
-/// two comparisons, also where a folder was given whose nodes have the default.
-const FULL_WITHIN: Duration = Duration::from_secs(660);
-/// How long a node that comes back has to find out how it stands.
-const STANDS_WITHIN: Duration = Duration::from_secs(30);
-/// How often is asked.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// What is written while a node is away.
+/// The time allowed until full redundancy is restored and reported. It exceeds the default interval of anti-entropy
+/// repair, which applies if the run uses an existing directory.
+const REDUNDANCY_TIMEOUT: Duration = Duration::from_secs(660);
+/// The time allowed for a returning node to learn its status.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(30);
+/// The polling interval.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The number of objects that are written while a node is down, and below it their sizes.
 const OBJECTS: usize = 40;
 const OBJECT_BYTES: [usize; 2] = [1_000, 100_000];
-/// Writes through the node that is away fail; so many are tried at most.
+/// The most writes that are attempted. Those sent to the node that is down fail.
 const TRIES_MAX: usize = 400;
-/// They are tried for so long at most: with two replicas each, a partition of that node takes no writes.
-const TRIED_WITHIN: Duration = Duration::from_secs(60);
-/// What a node with an older copy of its disk says, and what it tells to do.
+/// The time limit for those attempts. With two replicas, the partitions of the stopped node accept no writes.
+const WRITE_TIME_MAX: Duration = Duration::from_secs(60);
+/// Fragments of the error and of the advice that a node prints if it starts with an older copy of its disk.
 const REFUSED: &str = "older copy";
 const ADVICE: &str = "as a new node with an empty";
 
-/// See the module.
+/// The cluster under audit.
 pub(super) struct Audit<'a> {
     pub(super) cluster: &'a mut Cluster,
     pub(super) operator: &'a Operator,
     pub(super) seed: u64,
 }
 
-/// Looks at everything; what is wrong goes into the outcome.
-pub(super) async fn run(mut audit: Audit<'_>, replaced: &[Replaced], outcome: &mut Outcome) -> Result<(), SceneError> {
+/// Runs all checks, and adds any violations to the outcome.
+pub(super) async fn run(
+    mut audit: Audit<'_>,
+    replaced: &[Replaced],
+    outcome: &mut Outcome,
+) -> Result<(), ExperimentError> {
     let clock = Clock::start();
-    if !audit.claim_is_true(now_ms(), "after the run", outcome).await? {
+    if !audit.verify_full_redundancy(now_ms(), "after the run", outcome).await? {
         return Ok(());
     }
-    outcome.add(&format!("full again after {:.1} s", clock.elapsed().as_secs_f64()));
-    audit.while_one_is_away(outcome).await?;
+    outcome.add(&format!(
+        "full redundancy restored after {:.1} s",
+        clock.elapsed().as_secs_f64()
+    ));
+    audit.check_with_one_node_down(outcome).await?;
     if let Some(departed) = replaced.last() {
         audit.departed_returns(departed, outcome).await?;
     }
@@ -60,21 +67,27 @@ pub(super) async fn run(mut audit: Audit<'_>, replaced: &[Replaced], outcome: &m
 }
 
 impl Audit<'_> {
-    /// Waits until a node says that everything written before `since_ms` is everywhere, and looks whether it is.
-    async fn claim_is_true(&self, since_ms: u64, when: &str, outcome: &mut Outcome) -> Result<bool, ClusterError> {
+    /// Waits until a node reports full redundancy for everything written before `since_ms`, and returns whether the
+    /// disks confirm that.
+    async fn verify_full_redundancy(
+        &self,
+        since_ms: u64,
+        when: &str,
+        outcome: &mut Outcome,
+    ) -> Result<bool, ClusterError> {
         let clock = Clock::start();
         let node = loop {
-            if let Some(node) = self.claims_full(since_ms).await {
+            if let Some(node) = self.first_to_report_full(since_ms).await {
                 break node;
             }
-            if clock.elapsed() > FULL_WITHIN {
+            if clock.elapsed() > REDUNDANCY_TIMEOUT {
                 let copies = self.status(1).await["copies"]["lacks"].to_string();
                 outcome
-                    .faults
-                    .push(format!("{when}, no node says that all copies are there: {copies}"));
+                    .violations
+                    .push(format!("{when}, no node reports full redundancy: {copies}"));
                 return Ok(false);
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         };
         let truth = self.cluster.compare_copies().await?;
         outcome.add(&format!(
@@ -82,15 +95,15 @@ impl Audit<'_> {
             truth.rows, truth.blocks
         ));
         for missing in &truth.missing {
-            outcome.faults.push(format!(
-                "{when}, node {node} says that all copies are there, and this is not: {missing}"
+            outcome.violations.push(format!(
+                "{when}, node {node} reports full redundancy, but this is missing: {missing}"
             ));
         }
         Ok(truth.missing.is_empty())
     }
 
-    /// The first node that says so.
-    async fn claims_full(&self, since_ms: u64) -> Option<u16> {
+    /// The first node that reports full redundancy up to at least `since_ms`.
+    async fn first_to_report_full(&self, since_ms: u64) -> Option<u16> {
         for node in 1..=self.operator.nodes {
             let copies = &self.status(node).await["copies"];
             let until_ms = copies["full_until_ms"].as_u64();
@@ -105,10 +118,10 @@ impl Audit<'_> {
         self.operator.status(node).await.unwrap_or_default()
     }
 
-    /// See the module.
-    async fn while_one_is_away(&mut self, outcome: &mut Outcome) -> Result<(), SceneError> {
+    /// Writes objects while a storage node is down, and checks the reports before and after its restart.
+    async fn check_with_one_node_down(&mut self, outcome: &mut Outcome) -> Result<(), ExperimentError> {
         let Some(member) = self.holder().await else {
-            outcome.faults.push("no node has a role".to_owned());
+            outcome.violations.push("no node has a role".to_owned());
             return Ok(());
         };
         let recorder = Arc::new(Recorder::start());
@@ -116,32 +129,31 @@ impl Audit<'_> {
         self.cluster.kill(member).await?;
         let (mut written, mut tries) = (0, 0);
         let clock = Clock::start();
-        while written < OBJECTS && tries < TRIES_MAX && clock.elapsed() < TRIED_WITHIN {
+        while written < OBJECTS && tries < TRIES_MAX && clock.elapsed() < WRITE_TIME_MAX {
             let body = Bytes::from(vec![
                 u8::try_from(tries % 251).unwrap_or(0);
                 OBJECT_BYTES[tries % 2] + tries
             ]);
-            let told = session.put(&format!("audit-{tries:04}"), body, Condition::Always).await;
-            written += usize::from(told == Told::Done);
+            let response = session.put(&format!("audit-{tries:04}"), body, Condition::Always).await;
+            written += usize::from(response == Response::Done);
             tries += 1;
         }
-        outcome.add(&format!("{written} objects written while node {} was away", member + 1));
+        outcome.add(&format!("{written} objects written while node {} was down", member + 1));
         let since_ms = now_ms();
-        // Of any time: a node that does not answer is not known to hold what it held then.
-        if let Some(node) = self.claims_full(0).await {
-            let fault = format!(
-                "node {node} says that all copies are there while node {} is away",
-                member + 1
-            );
-            outcome.faults.push(fault);
+        // No report of full redundancy is valid now, however old: an unreachable node may have lost the data that it
+        // held.
+        if let Some(node) = self.first_to_report_full(0).await {
+            let violation = format!("node {node} reports full redundancy while node {} is down", member + 1);
+            outcome.violations.push(violation);
         }
         self.cluster.start_again(member)?;
         self.cluster.wait_until_ready(member).await?;
-        self.claim_is_true(since_ms, "after it came back", outcome).await?;
+        self.verify_full_redundancy(since_ms, "after its restart", outcome)
+            .await?;
         Ok(())
     }
 
-    /// Somebody who stores something.
+    /// A random node with a storage role.
     async fn holder(&self) -> Option<usize> {
         let mut members: Vec<usize> = (0..self.cluster.len()).collect();
         Rng::with_seed(self.seed).shuffle(&mut members);
@@ -158,48 +170,51 @@ impl Audit<'_> {
         None
     }
 
-    /// A node that was replaced comes back twice: with an older copy of its disk, which must be refused and told what to
-    /// do, and with its last one, with which it must learn that it has no place any more, and be believed nothing.
-    async fn departed_returns(&mut self, departed: &Replaced, outcome: &mut Outcome) -> Result<(), SceneError> {
+    /// Restarts a replaced node twice. With an older copy of its disk, it must be rejected and print advice. With its
+    /// latest disk, it must learn that it has no role, and the reports of full redundancy must remain true.
+    async fn departed_returns(&mut self, departed: &Replaced, outcome: &mut Outcome) -> Result<(), ExperimentError> {
         self.older_copy_returns(departed, outcome).await?;
         self.last_disk_returns(departed, outcome).await
     }
 
-    async fn older_copy_returns(&self, departed: &Replaced, outcome: &mut Outcome) -> Result<(), SceneError> {
-        let mut visitor = self.cluster.visit(departed, true)?;
+    async fn older_copy_returns(&self, departed: &Replaced, outcome: &mut Outcome) -> Result<(), ExperimentError> {
+        let mut returned = self.cluster.start_departed(departed, true)?;
         let clock = Clock::start();
         let refused = loop {
-            let says = visitor.health().await;
-            if says.is_some_and(|(serves, why)| !serves && why.contains(REFUSED)) {
+            let health = returned.health().await;
+            if health.is_some_and(|(serves, why)| !serves && why.contains(REFUSED)) {
                 break true;
             }
-            if clock.elapsed() > STANDS_WITHIN {
+            if clock.elapsed() > STATUS_TIMEOUT {
                 break false;
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         };
-        let is_advised = visitor.log().to_lowercase().contains(ADVICE);
-        let fault = match (refused, is_advised) {
+        let is_advised = returned.log().to_lowercase().contains(ADVICE);
+        let violation = match (refused, is_advised) {
             (true, true) => None,
-            (true, false) => Some("refused without advice"),
-            (false, _) => Some("not refused"),
+            (true, false) => Some("rejected without advice"),
+            (false, _) => Some("not rejected"),
         };
-        match fault {
-            None => outcome.add("the old disk of a departed node was refused, with advice"),
-            Some(fault) => outcome.faults.push(format!(
-                "{}: the old disk of a departed node was {fault}",
+        match violation {
+            None => outcome.add("the old disk of a departed node was rejected, with advice"),
+            Some(violation) => outcome.violations.push(format!(
+                "{}: the old disk of a departed node was {violation}",
                 departed.old_id
             )),
         }
-        Ok(visitor.kill().await?)
+        Ok(returned.kill().await?)
     }
 
-    async fn last_disk_returns(&mut self, departed: &Replaced, outcome: &mut Outcome) -> Result<(), SceneError> {
-        let mut visitor = self.cluster.visit(departed, false)?;
+    async fn last_disk_returns(&mut self, departed: &Replaced, outcome: &mut Outcome) -> Result<(), ExperimentError> {
+        let mut returned = self.cluster.start_departed(departed, false)?;
         let newest = self.status(1).await["layout"]["version"].clone();
         let clock = Clock::start();
         let learned = loop {
-            let status = self.operator.ask(visitor.config(), &["status", "--json"]).await;
+            let status = self
+                .operator
+                .run_with_config(returned.config(), &["status", "--json"])
+                .await;
             let status: Value = status
                 .and_then(|text| serde_json::from_str(&text).ok())
                 .unwrap_or_default();
@@ -210,20 +225,21 @@ impl Audit<'_> {
             if !newest.is_null() && status["layout"]["version"] == newest {
                 break !has_role;
             }
-            if clock.elapsed() > STANDS_WITHIN {
+            if clock.elapsed() > STATUS_TIMEOUT {
                 break false;
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         };
         match learned {
-            true => outcome.add("with its last disk it learned that it has no role"),
-            false => outcome.faults.push(format!(
+            true => outcome.add("with its latest disk, it learned that it has no role"),
+            false => outcome.violations.push(format!(
                 "{}: a departed node does not learn of its departure",
                 departed.old_id
             )),
         }
-        self.claim_is_true(now_ms(), "beside a departed node", outcome).await?;
-        Ok(visitor.kill().await?)
+        self.verify_full_redundancy(now_ms(), "with a departed node running", outcome)
+            .await?;
+        Ok(returned.kill().await?)
     }
 }
 

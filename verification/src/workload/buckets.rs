@@ -1,9 +1,9 @@
-//! Buckets that are deleted while others write into them.
+//! Deletes buckets while other clients write to them.
 //!
-//! One client creates a bucket, lets the others write, read and delete in it, empties it, deletes it, and goes on to the
-//! next, which has another name. The others do not know when that happens, and go on for a while in buckets that are
-//! gone. The history knows of a deletion that it is a listing: at a moment inside it nothing was in the bucket, and
-//! nothing ever is afterwards.
+//! One client creates a bucket, lets the others write, read and delete in it, empties and deletes it, and continues
+//! with a new name. The others are not notified, and keep using deleted buckets for a while. The history records a
+//! deletion as an empty listing: the bucket had no key at some instant during the request, and never has one
+//! afterwards.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -13,39 +13,39 @@ use bytes::Bytes;
 use fastrand::Rng;
 use tokio::task::JoinSet;
 
-use super::{Outcome, WorkloadError, back_off, prepare, read_surely};
+use super::{Outcome, WorkloadError, back_off, prepare, read_with_retries};
 use crate::clock::Clock;
-use crate::history::{Condition, Entry, Outcome as Told};
-use crate::s3client::{Deleted, Recorder, Session, Target};
+use crate::history::{Condition, Entry, Outcome as Response};
+use crate::s3client::{BucketDeletion, Recorder, Session, Target};
 
-/// Keys in one bucket.
+/// The number of keys in a bucket.
 const KEYS: u32 = 4;
-/// The longest that a client thinks. If nobody did, no bucket would ever be empty.
-const THINKING_MS_MAX: u64 = 60;
-/// For how long a bucket is in use before somebody tries to delete it, at most.
+/// The longest pause between two requests of a client. Without pauses, no bucket would ever be empty.
+const THINK_TIME_MS_MAX: u64 = 60;
+/// The longest time for which a bucket is used before the first attempt to delete it.
 const IN_USE_MS_MAX: u64 = 400;
-/// How often that is tried before the next bucket comes.
+/// The most attempts to delete a bucket before the next one is created.
 const TRIES_MAX: u32 = 40;
-/// One in so many requests goes to the bucket before the present one.
+/// One in this many requests goes to the previous bucket.
 const LATE_ONE_IN: u32 = 3;
 const BODY_BYTES_MAX: usize = 500;
 
-/// How much is done.
+/// The parameters of the workload.
 #[derive(Clone, Copy, Debug)]
 pub struct Buckets {
-    /// How many clients there are besides the one who deletes.
+    /// The number of clients, apart from the one that deletes buckets.
     pub clients: u32,
-    /// For how long.
+    /// How long the clients run.
     pub duration: Duration,
-    /// What the clients do follows from it; what comes of it does not.
+    /// Determines the clients' choices, but not their timing or results.
     pub seed: u64,
 }
 
-/// What the clients share.
-struct Course {
+/// The state that the clients share.
+struct Shared {
     target: Target,
-    /// The bucket that is in use; none before the first.
-    present: AtomicU32,
+    /// The number of the bucket in use, or zero before the first one.
+    current: AtomicU32,
     deleted: AtomicU32,
     clock: Clock,
     buckets: Buckets,
@@ -55,43 +55,43 @@ struct Course {
 pub async fn run(target: &Target, buckets: Buckets) -> Result<Outcome, WorkloadError> {
     let recorder = Arc::new(Recorder::start());
     let (mut inspector, target) = prepare(target, &recorder).await?;
-    let course = Arc::new(Course {
+    let shared = Arc::new(Shared {
         target: target.clone(),
-        present: AtomicU32::new(0),
+        current: AtomicU32::new(0),
         deleted: AtomicU32::new(0),
         clock: Clock::start(),
         buckets,
     });
     let mut clients = JoinSet::new();
     for number in 1..=buckets.clients {
-        let client = Client::new(number, &course, &recorder);
+        let client = Client::new(number, &shared, &recorder);
         clients.spawn(client.write());
     }
-    clients.spawn(Client::new(buckets.clients + 1, &course, &recorder).come_and_go());
+    clients.spawn(Client::new(buckets.clients + 1, &shared, &recorder).create_and_delete_buckets());
     clients.join_all().await;
-    let last = course.present.load(Ordering::Relaxed);
+    let last = shared.current.load(Ordering::Relaxed);
     for number in 1..=last {
-        inspector.enter(&course.name(number));
+        inspector.use_bucket(&shared.name(number));
         for key in 0..KEYS {
-            read_surely(&mut inspector, &name(number, key)).await?;
+            read_with_retries(&mut inspector, &name(number, key)).await?;
         }
     }
     let summary = format!(
         "buckets: {} clients for {} s, {last} buckets, {} deleted, seed {}",
         buckets.clients,
         buckets.duration.as_secs(),
-        course.deleted.load(Ordering::Relaxed),
+        shared.deleted.load(Ordering::Relaxed),
         buckets.seed
     );
-    Ok(Outcome::judge(&recorder, Vec::new(), summary))
+    Ok(Outcome::check(&recorder, Vec::new(), summary))
 }
 
-impl Course {
+impl Shared {
     fn name(&self, number: u32) -> String {
         format!("{}-{number}", self.target.bucket)
     }
 
-    fn goes_on(&self) -> bool {
+    fn is_running(&self) -> bool {
         self.clock.elapsed() < self.buckets.duration
     }
 }
@@ -109,18 +109,18 @@ struct Client {
     number: u32,
     session: Session,
     rng: Rng,
-    course: Arc<Course>,
+    shared: Arc<Shared>,
     bodies: u64,
 }
 
 impl Client {
-    fn new(number: u32, course: &Arc<Course>, recorder: &Arc<Recorder>) -> Self {
-        let seed = course.buckets.seed.wrapping_mul(1_000_003).wrapping_add(number.into());
+    fn new(number: u32, shared: &Arc<Shared>, recorder: &Arc<Recorder>) -> Self {
+        let seed = shared.buckets.seed.wrapping_mul(1_000_003).wrapping_add(number.into());
         Client {
             number,
-            session: Session::new(number, &course.target, recorder),
+            session: Session::new(number, &shared.target, recorder),
             rng: Rng::with_seed(seed),
-            course: course.clone(),
+            shared: shared.clone(),
             bodies: 0,
         }
     }
@@ -129,17 +129,17 @@ impl Client {
         tokio::time::sleep(Duration::from_millis(self.rng.u64(0..=longest_ms))).await;
     }
 
-    /// Writes, reads and deletes, in the bucket that is in use or was until just now.
+    /// Writes, reads and deletes objects in the current or the previous bucket.
     async fn write(mut self) {
-        while self.course.goes_on() {
-            self.think(THINKING_MS_MAX).await;
-            let present = self.course.present.load(Ordering::Relaxed);
-            let is_late = present > 1 && self.rng.u32(0..LATE_ONE_IN) == 0;
-            let bucket = present - u32::from(is_late);
+        while self.shared.is_running() {
+            self.think(THINK_TIME_MS_MAX).await;
+            let current = self.shared.current.load(Ordering::Relaxed);
+            let is_late = current > 1 && self.rng.u32(0..LATE_ONE_IN) == 0;
+            let bucket = current - u32::from(is_late);
             if bucket == 0 {
                 continue;
             }
-            self.session.enter(&self.course.name(bucket));
+            self.session.use_bucket(&self.shared.name(bucket));
             let key = name(bucket, self.rng.u32(0..KEYS));
             let body = self.body();
             match self.rng.u32(0..100) {
@@ -151,46 +151,46 @@ impl Client {
         }
     }
 
-    /// Creates one bucket after the other, and deletes it again.
-    async fn come_and_go(mut self) {
+    /// Creates and deletes one bucket after another.
+    async fn create_and_delete_buckets(mut self) {
         let mut bucket = 0;
-        while self.course.goes_on() {
+        while self.shared.is_running() {
             bucket += 1;
-            self.session.enter(&self.course.name(bucket));
-            while self.session.create_bucket().await.is_err() && self.course.goes_on() {
+            self.session.use_bucket(&self.shared.name(bucket));
+            while self.session.create_bucket().await.is_err() && self.shared.is_running() {
                 back_off().await;
             }
-            self.course.present.store(bucket, Ordering::Relaxed);
+            self.shared.current.store(bucket, Ordering::Relaxed);
             self.think(IN_USE_MS_MAX).await;
             for _ in 0..TRIES_MAX {
-                if self.remove(bucket).await == Deleted::Gone || !self.course.goes_on() {
+                if self.remove(bucket).await == BucketDeletion::Gone || !self.shared.is_running() {
                     break;
                 }
             }
         }
     }
 
-    /// Empties a bucket as far as it goes, and tries to delete it.
-    async fn remove(&mut self, bucket: u32) -> Deleted {
+    /// Deletes the listed objects of a bucket, and tries to delete the bucket.
+    async fn remove(&mut self, bucket: u32) -> BucketDeletion {
         for page in self.session.list(&scope(bucket)).await {
-            let Told::Page { entries, .. } = page else { continue };
+            let Response::Page { entries, .. } = page else { continue };
             for Entry { key, .. } in entries {
                 self.session.delete(&key, Condition::Always).await;
             }
         }
         let deleted = self.session.delete_bucket(&scope(bucket)).await;
         match deleted {
-            Deleted::Gone => _ = self.course.deleted.fetch_add(1, Ordering::Relaxed),
-            Deleted::NotEmpty => {}
-            Deleted::Unknown => back_off().await,
+            BucketDeletion::Gone => _ = self.shared.deleted.fetch_add(1, Ordering::Relaxed),
+            BucketDeletion::NotEmpty => {}
+            BucketDeletion::Unknown => back_off().await,
         }
         deleted
     }
 
-    /// A body that nobody else writes, ever.
+    /// Generates a body that is unique within the run.
     fn body(&mut self) -> Bytes {
         self.bodies += 1;
-        let mut body = format!("{} {} {}\n", self.course.buckets.seed, self.number, self.bodies).into_bytes();
+        let mut body = format!("{} {} {}\n", self.shared.buckets.seed, self.number, self.bodies).into_bytes();
         body.resize(body.len() + self.rng.usize(0..BODY_BYTES_MAX), self.rng.u8(..));
         body.into()
     }

@@ -1,8 +1,9 @@
-//! Many clients change one object with `If-Match`: each reads it, adds a line with its own name and the next number, and
-//! writes it back. In the end every line that was acknowledged is there once, and each client's lines are in order.
+//! Many clients update one object with `If-Match`. Each reads it, appends a line with its own number and a sequence
+//! number, and writes it back. At the end, every acknowledged line must appear exactly once, and each client's lines
+//! must be in order.
 //!
-//! A client whose outcome is unknown reads: if its line is there, it was written; if it is not and the object has changed,
-//! the old attempt can never succeed; if nothing has changed, it writes the very same again.
+//! After an unknown outcome, a client reads the object. If its line is there, the write succeeded. If the object has
+//! otherwise changed, the attempt can never succeed. If the object is unchanged, the client repeats the same write.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,24 +12,24 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::task::JoinSet;
 
-use super::{Outcome, PATIENCE_MS, WorkloadError, back_off, prepare, read_surely};
+use super::{Outcome, RETRY_TIMEOUT_MS, WorkloadError, back_off, prepare, read_with_retries};
 use crate::clock::Clock;
-use crate::history::{Condition, Outcome as Told};
+use crate::history::{Condition, Outcome as Response};
 use crate::s3client::{Recorder, Session, Target};
 
-/// The object they all change.
+/// The key of the shared object.
 const KEY: &str = "chain";
 
-/// How large the contest is.
+/// The parameters of the workload.
 #[derive(Clone, Copy, Debug)]
 pub struct Chain {
-    /// How many clients take part.
+    /// The number of clients.
     pub clients: u32,
-    /// For how long they begin new lines.
+    /// How long the clients keep starting new lines.
     pub duration: Duration,
 }
 
-/// Runs the contest.
+/// Runs the workload and checks its result.
 pub async fn run(target: &Target, chain: Chain) -> Result<Outcome, WorkloadError> {
     let recorder = Arc::new(Recorder::start());
     let (mut inspector, target) = prepare(target, &recorder).await?;
@@ -43,17 +44,17 @@ pub async fn run(target: &Target, chain: Chain) -> Result<Outcome, WorkloadError
         let (client, lines) = result?;
         acknowledged.insert(client, lines);
     }
-    let (_, body) = read_surely(&mut inspector, KEY).await?;
-    let faults = judge(&body.unwrap_or_default(), &acknowledged);
+    let (_, body) = read_with_retries(&mut inspector, KEY).await?;
+    let violations = check(&body.unwrap_or_default(), &acknowledged);
     let lines: u64 = acknowledged.values().sum();
-    Ok(Outcome::judge(
+    Ok(Outcome::check(
         &recorder,
-        faults,
+        violations,
         format!("chain: {} clients wrote {lines} lines", chain.clients),
     ))
 }
 
-/// Writes the first line, with patience.
+/// Writes the first line, with retries.
 async fn begin(inspector: &mut Session) -> Result<(), WorkloadError> {
     let clock = Clock::start();
     loop {
@@ -61,24 +62,25 @@ async fn begin(inspector: &mut Session) -> Result<(), WorkloadError> {
             .put(KEY, Bytes::from_static(b"start\n"), Condition::Always)
             .await
         {
-            Told::Done => return Ok(()),
-            told if clock.elapsed() > Duration::from_millis(PATIENCE_MS) => {
+            Response::Done => return Ok(()),
+            response if clock.elapsed() > Duration::from_millis(RETRY_TIMEOUT_MS) => {
                 return Err(WorkloadError::NotServing {
                     what: "write an object",
-                    last: format!("{told:?}"),
+                    last: format!("{response:?}"),
                 });
             }
-            Told::Found { .. }
-            | Told::NotFound
-            | Told::Page { .. }
-            | Told::Refused
-            | Told::Failed { .. }
-            | Told::Unknown { .. } => back_off().await,
+            Response::Found { .. }
+            | Response::NotFound
+            | Response::Page { .. }
+            | Response::Refused
+            | Response::Failed { .. }
+            | Response::Unknown { .. } => back_off().await,
         }
     }
 }
 
-/// Adds lines until the time is over; each is certainly there when the next one begins. Returns how many.
+/// Appends lines for `duration`, each only after the previous one is known to be stored. Returns the client's number
+/// and its count of lines.
 async fn add_lines(client: u32, mut session: Session, duration: Duration) -> Result<(u32, u64), WorkloadError> {
     let (clock, mut lines) = (Clock::start(), 0);
     while clock.elapsed() < duration {
@@ -90,9 +92,9 @@ async fn add_lines(client: u32, mut session: Session, duration: Duration) -> Res
 
 async fn add_line(session: &mut Session, line: &str) -> Result<(), WorkloadError> {
     loop {
-        let (found, body) = read_surely(session, KEY).await?;
-        let (Told::Found { value }, Some(body)) = (found, body) else {
-            back_off().await; // The object vanished: the history will tell.
+        let (found, body) = read_with_retries(session, KEY).await?;
+        let (Response::Found { value }, Some(body)) = (found, body) else {
+            back_off().await; // The history checker reports the missing object.
             return Ok(());
         };
         if contains(&body, line) {
@@ -100,22 +102,24 @@ async fn add_line(session: &mut Session, line: &str) -> Result<(), WorkloadError
         }
         let longer = Bytes::from([&body[..], line.as_bytes()].concat());
         match session.put(KEY, longer, Condition::Is(value)).await {
-            Told::Done => return Ok(()),
-            Told::Refused => {}
-            Told::Failed { .. } | Told::Unknown { .. } | Told::Found { .. } | Told::NotFound | Told::Page { .. } => {
-                back_off().await
-            }
+            Response::Done => return Ok(()),
+            Response::Refused => {}
+            Response::Failed { .. }
+            | Response::Unknown { .. }
+            | Response::Found { .. }
+            | Response::NotFound
+            | Response::Page { .. } => back_off().await,
         }
     }
 }
 
 fn contains(body: &[u8], line: &str) -> bool {
     body.split_inclusive(|byte| *byte == b'\n')
-        .any(|there| there == line.as_bytes())
+        .any(|stored| stored == line.as_bytes())
 }
 
-/// Each client's lines must be 0, 1, 2, … in this order, as many as it was told.
-fn judge(body: &[u8], acknowledged: &BTreeMap<u32, u64>) -> Vec<String> {
+/// Checks that each client's lines are numbered 0, 1, 2 and so on, up to its count of acknowledged lines.
+fn check(body: &[u8], acknowledged: &BTreeMap<u32, u64>) -> Vec<String> {
     let mut found: BTreeMap<u32, Vec<u64>> = BTreeMap::new();
     let text = String::from_utf8_lossy(body);
     for (client, number) in text.lines().filter_map(|line| line.split_once(' ')) {
@@ -123,26 +127,26 @@ fn judge(body: &[u8], acknowledged: &BTreeMap<u32, u64>) -> Vec<String> {
             found.entry(client).or_default().push(number);
         }
     }
-    let mut faults = Vec::new();
+    let mut violations = Vec::new();
     for (client, &lines) in acknowledged {
-        let there = found.remove(client).unwrap_or_default();
+        let stored = found.remove(client).unwrap_or_default();
         let expected: Vec<u64> = (0..lines).collect();
-        if there != expected {
-            let (missing, twice) = (missing(&there, lines), twice(&there));
-            faults.push(format!(
-                "client {client}: of {lines} lines {missing:?} are missing and {twice:?} are there twice"
+        if stored != expected {
+            let (missing, twice) = (missing(&stored, lines), twice(&stored));
+            violations.push(format!(
+                "client {client}: of {lines} lines {missing:?} are missing and {twice:?} are duplicated"
             ));
         }
     }
-    faults
+    violations
 }
 
-fn missing(there: &[u64], lines: u64) -> Vec<u64> {
-    (0..lines).filter(|number| !there.contains(number)).collect()
+fn missing(stored: &[u64], lines: u64) -> Vec<u64> {
+    (0..lines).filter(|number| !stored.contains(number)).collect()
 }
 
-fn twice(there: &[u64]) -> Vec<u64> {
-    let mut sorted = there.to_vec();
+fn twice(stored: &[u64]) -> Vec<u64> {
+    let mut sorted = stored.to_vec();
     sorted.sort_unstable();
     sorted
         .windows(2)
@@ -156,12 +160,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lost_doubled_and_swapped_lines_are_found() {
-        let faults = |body: &str| judge(body.as_bytes(), &BTreeMap::from([(1, 2), (2, 1)])).len();
-        assert_eq!(faults("start\n1 0\n2 0\n1 1\n"), 0);
-        assert_eq!(faults("start\n1 0\n2 0\n"), 1);
-        assert_eq!(faults("start\n1 0\n2 0\n1 1\n2 0\n"), 1);
-        assert_eq!(faults("start\n1 1\n2 0\n1 0\n"), 1);
-        assert_eq!(faults("start\n"), 2);
+    fn lost_duplicated_and_reordered_lines_are_detected() {
+        let violations = |body: &str| check(body.as_bytes(), &BTreeMap::from([(1, 2), (2, 1)])).len();
+        assert_eq!(violations("start\n1 0\n2 0\n1 1\n"), 0);
+        assert_eq!(violations("start\n1 0\n2 0\n"), 1);
+        assert_eq!(violations("start\n1 0\n2 0\n1 1\n2 0\n"), 1);
+        assert_eq!(violations("start\n1 1\n2 0\n1 0\n"), 1);
+        assert_eq!(violations("start\n"), 2);
     }
 }

@@ -79,7 +79,7 @@ impl Items {
         // The margin is for clock skew.
         let purge_age = Duration::from_secs(Limits::default().tombstone_age_s) / 2;
         let problems = self.log.problems(purge_age).into_iter();
-        outcome.faults.extend(problems.map(|problem| problem.description));
+        outcome.violations.extend(problems.map(|problem| problem.description));
         outcome.add(&format!("{} operations on K2V items", self.log.operations()));
     }
 

@@ -1,7 +1,8 @@
-//! A bit of everything on a few keys: reads, writes of several sizes, uploads in parts, deletions, conditional ones, listings.
+//! A mix of operations on a few keys: reads, writes of several sizes, multipart uploads, deletes, conditional requests
+//! and listings.
 //!
-//! A deletion of unknown outcome may take effect at any later time, and then nothing can be said any more about a
-//! missing object. So the clients move on to fresh keys every now and then, and each key's history stays sharp.
+//! A delete with an unknown outcome may take effect at any later time, after which a missing object proves nothing. The
+//! clients therefore move to new keys periodically.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,29 +11,29 @@ use bytes::Bytes;
 use fastrand::Rng;
 use tokio::task::JoinSet;
 
-use super::{Outcome, PATIENCE_MS, WorkloadError, back_off, prepare, read_surely};
+use super::{Outcome, RETRY_TIMEOUT_MS, WorkloadError, back_off, prepare, read_with_retries};
 use crate::clock::Clock;
-use crate::history::{Condition, Outcome as Told};
+use crate::history::{Condition, Outcome as Response};
 use crate::s3client::{PART_MIN_BYTES, Recorder, Session, Target};
 
-/// For how long one set of keys is in use.
+/// How long one set of keys is in use.
 const EPOCH_MS: u128 = 3_000;
-/// Most bodies are short; these are for the path of blocks.
+/// Most bodies are short. The long ones exercise the code for blocks.
 const LONG_BODY_BYTES_MAX: usize = 300_000;
 const SHORT_BODY_BYTES_MAX: usize = 2_000;
-/// So few uploads in parts, for one takes as much as some thousand other operations.
+/// Multipart uploads are rare, because one costs as much as a few thousand other operations.
 const UPLOADS_ONE_IN: u32 = 2_000;
 
-/// How much is done.
+/// The parameters of the workload.
 #[derive(Clone, Copy, Debug)]
 pub struct Mixed {
-    /// How many clients there are.
+    /// The number of clients.
     pub clients: u32,
-    /// How many keys are in use at a time.
+    /// The number of keys in concurrent use.
     pub keys: u32,
-    /// For how long.
+    /// How long the clients run.
     pub duration: Duration,
-    /// What the clients do follows from it; what comes of it does not.
+    /// Determines the clients' choices, but not their timing or results.
     pub seed: u64,
 }
 
@@ -58,41 +59,41 @@ pub async fn run(target: &Target, mixed: Mixed) -> Result<Outcome, WorkloadError
         );
     }
     clients.join_all().await;
-    // Before anybody reads the keys, and so brings every replica up to date.
-    let mut faults = Vec::new();
+    // List before reading the keys, because a read repairs the replicas.
+    let mut violations = Vec::new();
     for _ in &target.endpoints {
-        faults.extend(inspect_listing(&mut inspector).await);
+        violations.extend(inspect_listing(&mut inspector).await);
     }
     for epoch in 0..=mixed.duration.as_millis() / EPOCH_MS {
         for key in 0..mixed.keys {
-            read_surely(&mut inspector, &name(epoch, key)).await?;
+            read_with_retries(&mut inspector, &name(epoch, key)).await?;
         }
     }
-    faults.extend(inspect_listing(&mut inspector).await);
+    violations.extend(inspect_listing(&mut inspector).await);
     let summary = format!(
         "mixed: {} clients for {} s, seed {}",
         mixed.clients,
         mixed.duration.as_secs(),
         mixed.seed
     );
-    Ok(Outcome::judge(&recorder, faults, summary).at(&target, &recorder))
+    Ok(Outcome::check(&recorder, violations, summary).at(&target, &recorder))
 }
 
-/// A listing through the next node goes into the history like any other; it must only come.
+/// Retries a listing through the next node until it succeeds. The history checker validates its content.
 async fn inspect_listing(inspector: &mut Session) -> Vec<String> {
     let clock = Clock::start();
-    while clock.elapsed() < Duration::from_millis(PATIENCE_MS) {
+    while clock.elapsed() < Duration::from_millis(RETRY_TIMEOUT_MS) {
         if inspector
             .list("")
             .await
             .iter()
-            .all(|outcome| matches!(outcome, Told::Page { .. }))
+            .all(|outcome| matches!(outcome, Response::Page { .. }))
         {
             return Vec::new();
         }
         back_off().await;
     }
-    vec!["no complete listing in the end".to_owned()]
+    vec!["no listing succeeded after the run".to_owned()]
 }
 
 fn name(epoch: u128, key: u32) -> String {
@@ -118,20 +119,20 @@ impl Client {
         while self.clock.elapsed() < self.mixed.duration {
             let epoch = self.clock.elapsed().as_millis() / EPOCH_MS;
             let key = name(epoch, self.rng.u32(0..self.mixed.keys));
-            let told = self.act(epoch, &key).await;
-            if matches!(told, Told::Failed { .. } | Told::Unknown { .. }) {
+            let response = self.act(epoch, &key).await;
+            if matches!(response, Response::Failed { .. } | Response::Unknown { .. }) {
                 back_off().await;
             }
         }
     }
 
-    async fn act(&mut self, epoch: u128, key: &str) -> Told {
+    async fn act(&mut self, epoch: u128, key: &str) -> Response {
         let condition = self.condition(key);
         if self.rng.u32(0..UPLOADS_ONE_IN) == 0 {
             return self.upload(key, condition).await;
         }
         match self.rng.u32(0..100) {
-            0..30 => self.look(key).await,
+            0..30 => self.read_and_replace(key).await,
             30..35 => self.session.head(key).await,
             35..60 => self.put(key, Condition::Always).await,
             60..80 => self.put(key, condition).await,
@@ -142,15 +143,15 @@ impl Client {
         }
     }
 
-    /// The keys of now, or those of before, which nobody writes any more: what is there stays, and what is not does not
-    /// come back.
-    async fn list(&mut self, epoch: u128) -> Told {
+    /// Lists the current keys, or earlier ones that are no longer written. Among those, no object may disappear or
+    /// reappear.
+    async fn list(&mut self, epoch: u128) -> Response {
         let before = self.rng.u128(0..=epoch.min(2));
         let pages = self.session.list(&prefix(epoch - before)).await;
-        pages.into_iter().next_back().unwrap_or(Told::NotFound)
+        pages.into_iter().next_back().unwrap_or(Response::NotFound)
     }
 
-    /// On what was seen last, when this key was; else on there being nothing.
+    /// `If-Match` with the last ETag read, if that was for this key, and otherwise `If-None-Match: *`.
     fn condition(&self, key: &str) -> Condition {
         match &self.last_seen {
             Some((seen, value)) if seen == key => Condition::Is(value.clone()),
@@ -158,29 +159,29 @@ impl Client {
         }
     }
 
-    async fn look(&mut self, key: &str) -> Told {
-        let (told, _) = self.session.get(key, Condition::Always).await;
-        if let Told::Found { value } = &told {
+    async fn read_and_replace(&mut self, key: &str) -> Response {
+        let (response, _) = self.session.get(key, Condition::Always).await;
+        if let Response::Found { value } = &response {
             self.last_seen = Some((key.to_owned(), value.clone()));
             let again = Condition::Is(value.clone());
             return self.put(key, again).await;
         }
-        told
+        response
     }
 
-    async fn put(&mut self, key: &str, condition: Condition) -> Told {
+    async fn put(&mut self, key: &str, condition: Condition) -> Response {
         let body = self.body();
         self.session.put(key, body, condition).await
     }
 
-    async fn upload(&mut self, key: &str, condition: Condition) -> Told {
+    async fn upload(&mut self, key: &str, condition: Condition) -> Response {
         let mut first = self.body().to_vec();
         first.resize(first.len().max(PART_MIN_BYTES), self.rng.u8(..));
         let parts = [first.into(), self.body()];
         self.session.upload(key, parts, condition).await
     }
 
-    /// A body that nobody else writes, ever.
+    /// Generates a body that is unique within the run.
     fn body(&mut self) -> Bytes {
         self.bodies += 1;
         let length = match self.rng.u32(0..20) {

@@ -1,21 +1,26 @@
-//! Workloads: clients that do something whose result can be judged, while something else does harm to the servers.
+//! Workloads for real processes: clients whose results can be checked while faults are injected into the servers.
 //!
-//! [`race`] lets many create the same object, [`chain`] lets many change one object step by step, [`mixed`] does a bit of
-//! everything, in [`buckets`] they are deleted while others write into them. [`nemesis`] does harm, [`operator`] changes the layout, and [`scene`] puts all of it together. Each ends in an [`Outcome`]: what was asked, and what is wrong.
+//! - [`race`]: many clients create the same object.
+//! - [`chain`]: many clients update one object with compare-and-swap.
+//! - [`mixed`]: a mix of all operations.
+//! - [`buckets`]: buckets are deleted while clients write to them.
+//!
+//! [`nemesis`] injects faults, [`operator`] changes the layout, and [`experiment`] combines them with a workload. Each
+//! run produces an [`Outcome`] with its history and any violations.
 
 mod audit;
+mod availability;
 pub mod buckets;
 pub mod chain;
-pub mod follow;
-mod harm;
+mod client_errors;
+pub mod experiment;
+mod inject;
 mod items;
 pub mod mixed;
 pub mod nemesis;
-mod notice;
 pub mod operator;
-mod peace;
 pub mod race;
-pub mod scene;
+pub mod replay;
 pub mod seeded;
 
 use std::fmt::{self, Display, Formatter};
@@ -26,37 +31,37 @@ use crate::clock::Clock;
 use crate::history::anomaly::Kind;
 use crate::history::report::Report;
 use crate::history::{self, Operation};
-use crate::s3client::{Noticed, Recorder, Session, Target};
+use crate::s3client::{ClientImpact, Recorder, Session, Target};
 
-/// The client that prepares and inspects; the others are numbered from one.
+/// The number of the client that runs the setup and the final checks. Other clients are numbered from one.
 const INSPECTOR: u32 = 0;
-/// How long preparing and inspecting may wait for a cluster to answer again.
-const PATIENCE_MS: u64 = 60_000;
-/// How long a client waits after an answer that promises nothing better at once.
+/// How long the setup and the final checks wait for the cluster to respond.
+const RETRY_TIMEOUT_MS: u64 = 60_000;
+/// The delay before a retry, after an error that an immediate retry would probably repeat.
 const BACKOFF_MS: u64 = 20;
 
-/// What came of a workload.
+/// The result of a workload.
 #[derive(Debug, Default)]
 pub struct Outcome {
-    /// Everything that was asked and told.
+    /// All requests and responses.
     pub history: Vec<Operation>,
-    /// What is wrong, in words; empty when all is well.
-    pub faults: Vec<String>,
-    /// What was done, in words.
+    /// Descriptions of the violations. Empty if the run passed.
+    pub violations: Vec<String>,
+    /// A description of the run.
     pub summary: String,
-    /// What the history contradicts, by name.
+    /// The kinds of the anomalies in the history.
     pub found: Vec<Kind>,
-    /// What clients had to do with nodes that came and went, if they send requests again.
-    pub noticed: Noticed,
-    /// Where it was asked, and the history in the making; nothing where nobody is to go on with it.
-    asked: Option<(Target, Arc<Recorder>)>,
+    /// The retries and errors of clients that retry requests on other nodes.
+    pub noticed: ClientImpact,
+    /// The target and the recorder, if later checks may extend the history.
+    continuation: Option<(Target, Arc<Recorder>)>,
 }
 
 impl Outcome {
-    /// Takes what was recorded and judges it.
-    fn judge(recorder: &Recorder, mut faults: Vec<String>, summary: String) -> Self {
+    /// Takes the recorded history and checks it.
+    fn check(recorder: &Recorder, mut violations: Vec<String>, summary: String) -> Self {
         let (history, complaints) = recorder.take();
-        faults.extend(complaints);
+        violations.extend(complaints);
         let verdict = history::check(&history);
         let report = Report {
             verdict: &verdict,
@@ -64,62 +69,62 @@ impl Outcome {
         }
         .to_string();
         if !verdict.is_good() {
-            faults.push(report.clone());
+            violations.push(report.clone());
         }
         let last = report.lines().last().unwrap_or_default();
         Outcome {
             summary: format!("{summary}; {last}"),
             found: verdict.findings.iter().map(|finding| finding.kind).collect(),
             history,
-            faults,
+            violations,
             noticed: recorder.take_noticed(),
-            asked: None,
+            continuation: None,
         }
     }
 
-    /// Somebody may go on asking there.
+    /// Keeps the target and the recorder, so that later checks can extend the history.
     fn at(self, target: &Target, recorder: &Arc<Recorder>) -> Self {
         Outcome {
-            asked: Some((target.clone(), recorder.clone())),
+            continuation: Some((target.clone(), recorder.clone())),
             ..self
         }
     }
 
-    /// Something else that was done.
+    /// Appends a remark to the summary.
     pub(crate) fn add(&mut self, what: &str) {
         self.summary.push_str("; ");
         self.summary.push_str(what);
     }
 
-    /// Whether nothing is wrong.
+    /// Whether the run passed.
     pub fn is_good(&self) -> bool {
-        self.faults.is_empty()
+        self.violations.is_empty()
     }
 }
 
 impl Display for Outcome {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        for fault in &self.faults {
-            writeln!(f, "FAULT {fault}")?;
+        for violation in &self.violations {
+            writeln!(f, "FAULT {violation}")?;
         }
         write!(f, "{}", self.summary)
     }
 }
 
-/// Why a workload could not be carried out. Nothing is said about the store's correctness.
+/// Why a workload could not be run. This implies nothing about the store's correctness.
 #[derive(Debug, thiserror::Error)]
 pub enum WorkloadError {
-    /// The cluster did not do what is needed before anything can be asked of it.
-    #[error("the cluster did not {what} within {PATIENCE_MS} ms: {last}")]
+    /// A request that the workload depends on did not succeed in time.
+    #[error("the cluster did not {what} within {RETRY_TIMEOUT_MS} ms: {last}")]
     NotServing {
-        /// What was asked of it.
+        /// The action that failed.
         what: &'static str,
-        /// Its last answer.
+        /// The last response.
         last: String,
     },
 }
 
-/// Makes a bucket that no earlier run has touched, with patience.
+/// Creates a bucket with a new random name, with retries.
 async fn prepare(target: &Target, recorder: &Arc<Recorder>) -> Result<(Session, Target), WorkloadError> {
     let bucket = format!("{}-{:08x}", target.bucket, fastrand::u32(..));
     let target = Target {
@@ -128,7 +133,7 @@ async fn prepare(target: &Target, recorder: &Arc<Recorder>) -> Result<(Session, 
     };
     let (clock, mut session) = (Clock::start(), Session::new(INSPECTOR, &target, recorder));
     while let Err(last) = session.create_bucket().await {
-        if clock.elapsed() > Duration::from_millis(PATIENCE_MS) {
+        if clock.elapsed() > Duration::from_millis(RETRY_TIMEOUT_MS) {
             return Err(WorkloadError::NotServing {
                 what: "create a bucket",
                 last,
@@ -139,19 +144,19 @@ async fn prepare(target: &Target, recorder: &Arc<Recorder>) -> Result<(Session, 
     Ok((session, target))
 }
 
-/// Reads an object until the answer is clear.
-async fn read_surely(
+/// Retries a read until it has a definite outcome.
+async fn read_with_retries(
     session: &mut Session,
     key: &str,
 ) -> Result<(history::Outcome, Option<bytes::Bytes>), WorkloadError> {
     let clock = Clock::start();
     loop {
-        let answer = session.get(key, history::Condition::Always).await;
-        match &answer.0 {
-            history::Outcome::Found { .. } | history::Outcome::NotFound => return Ok(answer),
-            other if clock.elapsed() > Duration::from_millis(PATIENCE_MS) => {
+        let result = session.get(key, history::Condition::Always).await;
+        match &result.0 {
+            history::Outcome::Found { .. } | history::Outcome::NotFound => return Ok(result),
+            other if clock.elapsed() > Duration::from_millis(RETRY_TIMEOUT_MS) => {
                 return Err(WorkloadError::NotServing {
-                    what: "answer a read",
+                    what: "respond to a read",
                     last: format!("{other:?}"),
                 });
             }

@@ -1,4 +1,4 @@
-//! Does harm to a cluster on a schedule, and sees to it that everything is whole again in the end.
+//! Injects faults into a cluster on a schedule, and leaves every process serving at the end.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
@@ -8,13 +8,13 @@ use fastrand::Rng;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::oneshot::{self, Receiver};
 
-use super::harm::Strike;
+use super::inject::Injection;
 use super::operator::Operator;
-use crate::cluster::{Cluster, ClusterError, Disks, Fittings, Replaced, Shape, Wiring};
+use crate::cluster::{Cluster, ClusterError, Disks, Harness, Replaced, Shape, Wiring};
 
-/// What is done to a process, or to what is around it.
+/// A fault in a process or its environment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
-pub enum Harm {
+pub enum Fault {
     /// `kill -9`, then a restart.
     Kill,
     /// `SIGSTOP`, then `SIGCONT`.
@@ -47,59 +47,59 @@ pub enum Harm {
     All,
 }
 
-impl Harm {
-    /// Everything there is.
-    pub const EACH: [Harm; 12] = [
-        Harm::Kill,
-        Harm::Pause,
-        Harm::Oversleep,
-        Harm::Cut,
-        Harm::CutOneWay,
-        Harm::Delay,
-        Harm::Reset,
-        Harm::Skew,
-        Harm::FullDisk,
-        Harm::OldCopy,
-        Harm::Replace,
-        Harm::Exchange,
+impl Fault {
+    /// All individual faults.
+    pub const EACH: [Fault; 12] = [
+        Fault::Kill,
+        Fault::Pause,
+        Fault::Oversleep,
+        Fault::Cut,
+        Fault::CutOneWay,
+        Fault::Delay,
+        Fault::Reset,
+        Fault::Skew,
+        Fault::FullDisk,
+        Fault::OldCopy,
+        Fault::Replace,
+        Fault::Exchange,
     ];
 
-    /// As it is written on the command line.
-    pub fn word(self) -> String {
+    /// The fault's name on the command line.
+    pub fn name(self) -> String {
         let value = clap::ValueEnum::to_possible_value(&self);
         value.map(|value| value.get_name().to_owned()).unwrap_or_default()
     }
 }
 
-/// What there is to do harm with.
+/// The properties of a run that determine which faults are possible.
 #[derive(Clone, Copy, Debug)]
-pub struct Means {
-    /// In which processes the nodes run.
+pub struct Capabilities {
+    /// How the nodes are distributed over processes.
     pub shape: Shape,
-    /// Does the program take its clock's error from the environment?
+    /// Whether the binary reads a clock error from its environment.
     pub can_skew: bool,
-    /// May disks be mounted?
+    /// Whether file systems can be mounted.
     pub can_mount: bool,
-    /// Is there an operator?
+    /// Whether an operator changes the layout.
     pub has_operator: bool,
-    /// Is there another version of the program?
+    /// Whether another version of the binary is available.
     pub has_other_binary: bool,
 }
 
-impl Means {
-    /// Why a harm cannot be done here, if so.
-    pub fn lack(&self, harm: Harm) -> Option<&'static str> {
-        let needs = match harm {
-            Harm::Kill | Harm::Pause | Harm::All => return None,
-            Harm::Cut | Harm::CutOneWay | Harm::Delay | Harm::Reset => (true, ""),
-            Harm::Skew => (self.can_skew, "only trellis-seeded supports clock skew"),
-            Harm::FullDisk => (
+impl Capabilities {
+    /// Why a fault cannot be injected in this run, or `None` if it can.
+    pub fn unsupported_reason(&self, fault: Fault) -> Option<&'static str> {
+        let needs = match fault {
+            Fault::Kill | Fault::Pause | Fault::All => return None,
+            Fault::Cut | Fault::CutOneWay | Fault::Delay | Fault::Reset => (true, ""),
+            Fault::Skew => (self.can_skew, "only trellis-seeded supports clock skew"),
+            Fault::FullDisk => (
                 self.can_mount,
                 "neither root nor a user namespace can mount a tmpfs here",
             ),
-            Harm::OldCopy => (true, ""),
-            Harm::Exchange => (self.has_other_binary, "there is no other version (--other-binary)"),
-            Harm::Replace | Harm::Oversleep => (self.has_operator, "there is no operator (--layouts-every-ms)"),
+            Fault::OldCopy => (true, ""),
+            Fault::Exchange => (self.has_other_binary, "there is no other version (--other-binary)"),
+            Fault::Replace | Fault::Oversleep => (self.has_operator, "there is no operator (--layouts-every-ms)"),
         };
         match (self.shape, needs) {
             (Shape::Dev, _) => Some("all nodes are in one process (--shape servers)"),
@@ -109,80 +109,80 @@ impl Means {
     }
 }
 
-/// Nodes find out more often than by default how whole their copies are: a run waits for that in the end.
+/// Makes anti-entropy repair more frequent than by default, because a run waits for it at the end.
 const COMPARING: &str = "\n[limits]\nrepair_pause_ms = 10_000\n";
 
-/// What is around processes to which this is to be done.
-pub fn fittings(harms: &[Harm]) -> Fittings {
-    let of_links = [Harm::Cut, Harm::CutOneWay, Harm::Delay, Harm::Reset];
-    let links = match harms.iter().any(|harm| of_links.contains(harm)) {
+/// The links, disks and settings that a cluster needs for these faults.
+pub fn harness(faults: &[Fault]) -> Harness {
+    let of_links = [Fault::Cut, Fault::CutOneWay, Fault::Delay, Fault::Reset];
+    let links = match faults.iter().any(|fault| of_links.contains(fault)) {
         true => Wiring::Proxied,
         false => Wiring::Direct,
     };
-    let disks = match harms.contains(&Harm::FullDisk) {
+    let disks = match faults.contains(&Fault::FullDisk) {
         true => Disks::Small,
         false => Disks::Shared,
     };
-    Fittings {
+    Harness {
         links,
         disks,
         settings: COMPARING.to_owned(),
-        ..Fittings::default()
+        ..Harness::default()
     }
 }
 
-/// When what is done.
+/// Which faults are injected, and when.
 #[derive(Clone, Debug)]
 pub struct Schedule {
-    /// One of these at a time; none: peace.
-    pub harms: Vec<Harm>,
-    /// How long the cluster is left alone between two, on average.
+    /// The faults to choose from, one at a time. If this is empty, none is injected.
+    pub faults: Vec<Fault>,
+    /// The average pause between two faults.
     pub every: Duration,
-    /// How long a process is gone or silent, at most.
+    /// The longest time for which a process is down or paused.
     pub outage_max: Duration,
-    /// Which process suffers when follows from it.
+    /// Determines the faults, their targets and their timing.
     pub seed: u64,
-    /// Who changes layouts, if anybody does.
+    /// The operator that changes layouts, if any.
     pub operator: Option<Operator>,
 }
 
 impl Schedule {
-    /// Is everything that happens what an operator would do as well?
+    /// Whether the schedule consists only of planned maintenance, that is, a rolling upgrade.
     pub fn is_planned(&self) -> bool {
-        !self.harms.is_empty() && self.harms.iter().all(|harm| *harm == Harm::Exchange)
+        !self.faults.is_empty() && self.faults.iter().all(|fault| *fault == Fault::Exchange)
     }
 }
 
-/// What was done.
+/// The faults that were injected, and their effects.
 #[derive(Debug, Default)]
-pub struct Done {
-    /// How often.
-    pub(super) times: BTreeMap<Harm, u32>,
-    /// What came of it, in numbers.
+pub struct FaultLog {
+    /// How often each fault was injected.
+    pub(super) times: BTreeMap<Fault, u32>,
+    /// How often each effect was observed.
     pub(super) effects: BTreeMap<&'static str, u64>,
-    /// What the nodes should not have done.
-    pub faults: Vec<String>,
-    /// Those who left for good.
+    /// Descriptions of incorrect reactions to the faults.
+    pub violations: Vec<String>,
+    /// The nodes that were replaced permanently.
     pub(super) replaced: Vec<Replaced>,
 }
 
-impl Done {
-    /// How many harms.
+impl FaultLog {
+    /// The total number of faults.
     fn count(&self) -> u32 {
         self.times.values().sum()
     }
 
-    pub(super) fn note(&mut self, effect: &'static str, count: u64) {
+    pub(super) fn count_effect(&mut self, effect: &'static str, count: u64) {
         *self.effects.entry(effect).or_default() += count;
     }
 }
 
-impl Display for Done {
+impl Display for FaultLog {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        write!(f, "{} harms", self.count())?;
-        for (number, (harm, times)) in self.times.iter().enumerate() {
+        write!(f, "{} faults", self.count())?;
+        for (number, (fault, times)) in self.times.iter().enumerate() {
             let before = if number == 0 { ": " } else { ", " };
-            write!(f, "{before}{} {times}", harm.word())?;
+            write!(f, "{before}{} {times}", fault.name())?;
         }
         for (effect, count) in self.effects.iter().filter(|(_, count)| **count > 0) {
             write!(f, "; {count} {effect}")?;
@@ -191,51 +191,55 @@ impl Display for Done {
     }
 }
 
-/// Runs a workload while the schedule is carried out; afterwards every process serves again.
+/// Runs a workload while faults are injected. Afterwards every process serves again.
 pub async fn during<T>(
     cluster: &mut Cluster,
     schedule: &Schedule,
     workload: impl Future<Output = T>,
-) -> Result<(T, Done), ClusterError> {
+) -> Result<(T, FaultLog), ClusterError> {
     let (over, is_over) = oneshot::channel();
     let watched = async {
         let result = workload.await;
-        // The nemesis ends at this word. If it has failed already, nobody waits for the result.
+        // Stop the injection. Sending fails only if the injection has already ended.
         let _ = over.send(());
         Ok(result)
     };
-    tokio::try_join!(watched, rage(cluster, schedule, is_over))
+    tokio::try_join!(watched, inject_faults(cluster, schedule, is_over))
 }
 
-/// Does harm until told to stop; returns what it did.
-async fn rage(cluster: &mut Cluster, schedule: &Schedule, mut is_over: Receiver<()>) -> Result<Done, ClusterError> {
-    let (mut rng, mut done) = (Rng::with_seed(schedule.seed), Done::default());
-    while !schedule.harms.is_empty() {
+/// Injects faults until `is_over` is signalled, and returns a report of them.
+async fn inject_faults(
+    cluster: &mut Cluster,
+    schedule: &Schedule,
+    mut is_over: Receiver<()>,
+) -> Result<FaultLog, ClusterError> {
+    let (mut rng, mut injected) = (Rng::with_seed(schedule.seed), FaultLog::default());
+    while !schedule.faults.is_empty() {
         let pause = schedule.every.mul_f64(0.5 + rng.f64());
         if tokio::time::timeout(pause, &mut is_over).await.is_ok() {
             break;
         }
         let member = match schedule.is_planned() {
-            true => done.count() as usize % cluster.len(),
+            true => injected.count() as usize % cluster.len(),
             false => rng.usize(0..cluster.len()),
         };
-        let harm = schedule.harms[rng.usize(0..schedule.harms.len())];
+        let fault = schedule.faults[rng.usize(0..schedule.faults.len())];
         let outage = schedule.outage_max.mul_f64(rng.f64());
-        *done.times.entry(harm).or_default() += 1;
+        *injected.times.entry(fault).or_default() += 1;
         let operator = schedule.operator.as_ref();
-        let mut strike = Strike {
+        let mut injection = Injection {
             cluster,
             member,
             outage,
             operator,
             rng: &mut rng,
-            done: &mut done,
+            injected: &mut injected,
         };
-        if let Err(source) = strike.carry_out(harm).await {
+        if let Err(source) = injection.run(fault).await {
             return Err(ClusterError::Harmed {
-                harm: harm.word(),
+                harm: fault.name(),
                 node: member + 1,
-                done: done.to_string(),
+                done: injected.to_string(),
                 source: Box::new(source),
             });
         }
@@ -243,8 +247,8 @@ async fn rage(cluster: &mut Cluster, schedule: &Schedule, mut is_over: Receiver<
             break;
         }
     }
-    let passed = cluster.passed();
-    done.note("pieces held between nodes", passed.held);
-    done.note("connections reset", passed.reset);
-    Ok(done)
+    let passed = cluster.proxy_stats();
+    injected.count_effect("chunks held between nodes", passed.held);
+    injected.count_effect("connections reset", passed.reset);
+    Ok(injected)
 }

@@ -1,4 +1,4 @@
-//! An operator who changes the layout by the commands of `trellis`, at random nodes, while clients go on.
+//! A simulated operator that changes the layout with `trellis` commands, through random nodes, while clients run.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -15,45 +15,45 @@ use trellis_node::folder::read_name;
 use crate::clock::Clock;
 use crate::cluster::Replaced;
 
-/// How long a transition may take once clients and harm are over.
+/// The time allowed for a transition once the clients and the faults have ended.
 pub(super) const SETTLED_WITHIN: Duration = Duration::from_secs(90);
-/// How often that is looked at.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// How long one command may take. One that takes longer is given up, as people do.
+/// The polling interval.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// A command that takes longer is abandoned.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long it may take until a new node has the place of one that is gone.
+/// The time allowed for a new node to take over from a failed one.
 const REPLACED_WITHIN: Duration = Duration::from_secs(60);
-/// Nodes that a layout keeps at least.
+/// The minimum number of nodes in a layout.
 const NODES_MIN: usize = 3;
 const CAPACITY: &str = "1TB";
 const ZONES: u8 = 3;
 
-/// See the module.
+/// Runs `trellis` commands against the nodes of a cluster.
 #[derive(Clone, Debug)]
 pub struct Operator {
-    /// The program `trellis`.
+    /// The `trellis` binary.
     pub binary: PathBuf,
-    /// Where `node-N.toml` of every node is.
-    pub folder: PathBuf,
-    /// How many nodes there are.
+    /// The directory with the `node-N.toml` of every node.
+    pub directory: PathBuf,
+    /// The number of nodes.
     pub nodes: u16,
-    /// How long it waits between two changes, on average.
+    /// The average pause between two changes.
     pub every: Duration,
-    /// The numbers of replicas among which it chooses. Who may lose a node for good needs three at least.
+    /// The replication factors to choose from. They must be at least three if a node can fail permanently.
     pub factors: Vec<u8>,
-    /// What it does follows from it.
+    /// Determines the operator's choices.
     pub seed: u64,
-    /// How many layouts were elected so far.
+    /// The number of layouts elected so far.
     pub count: Arc<AtomicU32>,
 }
 
-/// What came of its work.
+/// The results of the operator's layout changes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Changes {
-    /// Layouts that it was told are elected.
+    /// The layouts that were reported as elected.
     pub applied: u32,
-    /// Changes that were refused, lost, or not answered: people are told to wait, or to try again.
-    pub put_off: u32,
+    /// The changes that were rejected, lost their election or got no response. An operator would retry them later.
+    pub deferred: u32,
 }
 
 /// A node of the newest layout, or one without a role.
@@ -63,7 +63,7 @@ struct Node {
 }
 
 impl Operator {
-    /// Goes on until told to stop.
+    /// Changes the layout repeatedly until `is_over` is signalled.
     pub async fn work(&self, mut is_over: Receiver<()>) -> Changes {
         let (mut rng, mut changes) = (Rng::with_seed(self.seed), Changes::default());
         while tokio::time::timeout(self.every.mul_f64(0.5 + rng.f64()), &mut is_over)
@@ -76,13 +76,13 @@ impl Operator {
                     changes.applied += 1;
                     self.count.fetch_add(1, Ordering::Relaxed);
                 }
-                None => changes.put_off += 1,
+                None => changes.deferred += 1,
             }
         }
         changes
     }
 
-    /// Puts the nodes into [`ZONES`] zones; they begin with one each. Nothing if that was not to be.
+    /// Distributes the nodes, which start in separate zones, over [`ZONES`] zones. Returns `None` if a command fails.
     pub(super) async fn share_zones(&self) -> Option<()> {
         for (node, zone) in (1..=self.nodes).zip((1..=ZONES).cycle()) {
             let id = self.status(node).await?["id"].as_str()?.to_owned();
@@ -91,11 +91,11 @@ impl Operator {
         self.run(1, &["layout", "apply"]).await.map(|_| ())
     }
 
-    /// An operator who does nothing unasked.
-    pub(crate) fn of(binary: &Path, folder: &Path, nodes: u16) -> Self {
+    /// An operator for explicit commands only, without random changes.
+    pub(crate) fn of(binary: &Path, directory: &Path, nodes: u16) -> Self {
         Operator {
             binary: binary.to_owned(),
-            folder: folder.to_owned(),
+            directory: directory.to_owned(),
             nodes,
             every: Duration::ZERO,
             factors: Vec::new(),
@@ -104,8 +104,8 @@ impl Operator {
         }
     }
 
-    /// Takes the roles of all nodes from this one on.
-    pub(crate) async fn relieve(&self, first: u16) -> Option<()> {
+    /// Removes the roles of node `first` and all later nodes.
+    pub(crate) async fn remove_roles_from(&self, first: u16) -> Option<()> {
         for at in first..=self.nodes {
             let id = self.status(at).await?["id"].as_str()?.to_owned();
             self.run(1, &["layout", "remove", &id]).await?;
@@ -113,8 +113,8 @@ impl Operator {
         self.run(1, &["layout", "apply"]).await.map(|_| ())
     }
 
-    /// Gives a role to one node more.
-    pub(crate) async fn employ(&self, node: u16) -> Option<()> {
+    /// Gives a role to one more node.
+    pub(crate) async fn add_role(&self, node: u16) -> Option<()> {
         let id = self.status(node).await?["id"].as_str()?.to_owned();
         self.assign(1, &id, &format!("zone-{node}")).await?;
         self.run(1, &["layout", "apply"]).await.map(|_| ())
@@ -125,13 +125,13 @@ impl Operator {
         self.run(at, &assign).await.map(|_| ())
     }
 
-    /// Gives all roles to these nodes, so that each holds everything.
+    /// Applies a layout in which exactly the `holders` have roles, and each stores everything.
     pub(super) async fn place(&self, at: u16, holders: &[u16]) -> Option<()> {
         self.stage(at, holders).await?;
         self.run(at, &["layout", "apply"]).await.map(|_| ())
     }
 
-    /// The same where these others are lost, by force.
+    /// Like [`Self::place`], but forces the layout and declares the `lost` nodes lost.
     pub(super) async fn force(&self, at: u16, holders: &[u16], lost: &[u16]) -> Option<()> {
         self.stage(at, holders).await?;
         let mut force = vec!["layout".to_owned(), "force".to_owned()];
@@ -149,20 +149,20 @@ impl Operator {
         self.run(at, &texts(&force)).await.map(|_| ())
     }
 
-    /// Puts up a layout in which nothing moves and this is said of the first node; the number under which it was elected.
-    pub(super) async fn put_up(&self, at: u16, tag: &str) -> Option<u64> {
+    /// Proposes a layout that only sets a tag on the first node. Returns the version under which it was elected.
+    pub(super) async fn propose_tag(&self, at: u16, tag: &str) -> Option<u64> {
         self.run(at, &["layout", "assign", &self.id(1)?, "--tag", tag]).await?;
         let applied: Value = serde_json::from_str(&self.run(at, &["layout", "apply", "--json"]).await?).ok()?;
         applied["version"].as_u64()
     }
 
-    /// What a node is called, whether it runs or not.
+    /// A node's ID, read from its data directory, so the node need not be running.
     fn id(&self, node: u16) -> Option<String> {
-        let name = read_name(&self.folder.join(format!("node-{node}"))).ok()?;
+        let name = read_name(&self.directory.join(format!("node-{node}"))).ok()?;
         Some(name.to_string())
     }
 
-    /// Stages at a node that all roles go to these.
+    /// Stages the changes for [`Self::place`] at a node.
     async fn stage(&self, at: u16, holders: &[u16]) -> Option<()> {
         self.run(at, &["layout", "revert"]).await?;
         let nodes = self.nodes_of(&self.show(at).await?);
@@ -179,7 +179,7 @@ impl Operator {
         self.replicate(at, holders.len(), "1").await
     }
 
-    /// Stages another replication factor, and in how many zones everything is to be.
+    /// Stages a replication factor and a zone redundancy.
     async fn replicate(&self, at: u16, factor: usize, zones: &str) -> Option<()> {
         let factor = factor.to_string();
         let config = [
@@ -193,18 +193,18 @@ impl Operator {
         self.run(at, &config).await.map(|_| ())
     }
 
-    /// How many layouts were elected so far.
+    /// The number of layouts elected so far.
     pub(super) fn applied(&self) -> u32 {
         self.count.load(Ordering::Relaxed)
     }
 
-    /// Stages a few changes at a node and applies them; nothing if that was not to be.
+    /// Stages a few random changes at a node and applies them. Returns `None` if a command fails.
     async fn change(&self, rng: &mut Rng, at: u16) -> Option<()> {
         self.run(at, &["layout", "revert"]).await?;
         let mut nodes = self.nodes_of(&self.show(at).await?);
-        // Who is gone gets no role again: two of those may be a majority of something.
-        let there = there(&self.status(at).await?);
-        nodes.retain(|node| node.has_role || there.contains(&node.id));
+        // An unreachable node gets no new role, because two such nodes could be the majority of a partition.
+        let connected = connected(&self.status(at).await?);
+        nodes.retain(|node| node.has_role || connected.contains(&node.id));
         let (mut holders, mut idle): (Vec<Node>, Vec<Node>) = nodes.into_iter().partition(|node| node.has_role);
         rng.shuffle(&mut holders);
         rng.shuffle(&mut idle);
@@ -213,7 +213,7 @@ impl Operator {
             let zone = format!("zone-{}", rng.u8(1..=ZONES));
             self.assign(at, &node.id, &zone).await?;
         }
-        // So that as many are left as a layout needs.
+        // Keep at least the minimum number of nodes.
         let spare = (holders.len() + coming).saturating_sub(NODES_MIN);
         let going = rng.usize(0..=spare.min(holders.len()));
         for node in &holders[..going] {
@@ -227,19 +227,20 @@ impl Operator {
         self.run(at, &["layout", "apply"]).await.map(|_| ())
     }
 
-    /// Waits until every node says that nothing moves any more; what is wrong if that does not come in time.
-    pub(crate) async fn settled(&self, within: Duration) -> Option<String> {
+    /// Waits until every node reports that all transitions have finished. Returns a description of the problem on
+    /// timeout.
+    pub(crate) async fn wait_until_settled(&self, within: Duration) -> Option<String> {
         let clock = Clock::start();
         loop {
             let moving = self.moving().await?;
             if clock.elapsed() > within {
-                return Some(format!("a transition does not end: {moving}"));
+                return Some(format!("a transition does not finish: {moving}"));
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// What still moves, as the nodes say; nothing when nothing does.
+    /// Describes the unfinished transitions that the nodes report, if there are any.
     pub(super) async fn moving(&self) -> Option<String> {
         let mut moving = Vec::new();
         for at in 1..=self.nodes {
@@ -251,8 +252,8 @@ impl Operator {
         (!moving.is_empty()).then(|| moving.join("; "))
     }
 
-    /// Gives the place of a node that is gone to the new one; says whether that succeeded. Layouts of others may come
-    /// first, and a transition that is under way may have to end.
+    /// Replaces a failed node in the layout, and returns whether that succeeded. It retries, because another layout may
+    /// be elected first, or a transition may have to finish.
     pub(super) async fn replace(&self, replaced: &Replaced, member: usize, rng: &mut Rng) -> bool {
         let clock = Clock::start();
         while clock.elapsed() < REPLACED_WITHIN {
@@ -261,17 +262,18 @@ impl Operator {
             if self.try_replace(at, replaced, rng).await.is_some() {
                 return true;
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         false
     }
 
-    /// Tells one of the others where a new node is: all those may be gone whom it looks for by its configuration.
+    /// Gives one of the other nodes the address of a new node, because all peers in the new node's configuration may
+    /// have been replaced.
     pub(super) async fn introduce(&self, Replaced { new_id, address, .. }: &Replaced, member: usize) {
         let others = (1..=self.nodes).filter(|at| usize::from(*at) != member + 1);
         for at in others {
-            let who = format!("{new_id}@{address}");
-            if self.run(at, &["node", "connect", &who]).await.is_some() {
+            let peer = format!("{new_id}@{address}");
+            if self.run(at, &["node", "connect", &peer]).await.is_some() {
                 return;
             }
         }
@@ -288,7 +290,7 @@ impl Operator {
         self.run(at, &["layout", "apply"]).await.map(|_| ())
     }
 
-    /// What a node says of itself and of all copies.
+    /// The output of `trellis status --json` at a node.
     pub(super) async fn status(&self, at: u16) -> Option<Value> {
         serde_json::from_str(&self.run(at, &["status", "--json"]).await?).ok()
     }
@@ -311,11 +313,12 @@ impl Operator {
     }
 
     pub(super) async fn run(&self, at: u16, arguments: &[&str]) -> Option<String> {
-        self.ask(&self.folder.join(format!("node-{at}.toml")), arguments).await
+        self.run_with_config(&self.directory.join(format!("node-{at}.toml")), arguments)
+            .await
     }
 
-    /// What a command about a node printed, if it went well.
-    pub(super) async fn ask(&self, config: &Path, arguments: &[&str]) -> Option<String> {
+    /// Runs a command with a node's configuration, and returns its output if it succeeds.
+    pub(super) async fn run_with_config(&self, config: &Path, arguments: &[&str]) -> Option<String> {
         let mut command = Command::new(&self.binary);
         command.args(arguments).stdin(Stdio::null()).kill_on_drop(true);
         command.arg("--config").arg(config);
@@ -334,11 +337,11 @@ fn texts(arguments: &[String]) -> Vec<&str> {
     arguments.iter().map(String::as_str).collect()
 }
 
-/// The nodes that are connected, as a node says.
-fn there(status: &Value) -> Vec<String> {
+/// The IDs of the connected nodes in a status report.
+fn connected(status: &Value) -> Vec<String> {
     let nodes = status["nodes"].as_array().into_iter().flatten();
-    let there = nodes.filter(|node| node["state"] == "connected" || node["state"] == "this-node");
-    there
+    let connected = nodes.filter(|node| node["state"] == "connected" || node["state"] == "this-node");
+    connected
         .filter_map(|node| node["id"].as_str().map(str::to_owned))
         .collect()
 }
@@ -349,6 +352,6 @@ fn summary(shown: &Value) -> String {
             "layout {version}, {} of {} synced",
             shown["shares_synced"], shown["shares"]
         ),
-        None => "no answer".to_owned(),
+        None => "no response".to_owned(),
     }
 }

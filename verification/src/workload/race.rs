@@ -1,5 +1,5 @@
-//! Many clients create one object with `If-None-Match: *`, at the same moment and through different endpoints: exactly
-//! one may be told that it did.
+//! Many clients create one object with `If-None-Match: *`, concurrently and through different endpoints. At most one
+//! may succeed.
 
 use std::sync::Arc;
 
@@ -7,16 +7,16 @@ use bytes::Bytes;
 use tokio::sync::Barrier;
 use tokio::task::JoinSet;
 
-use super::{Outcome, WorkloadError, prepare, read_surely};
-use crate::history::{Condition, Outcome as Told};
+use super::{Outcome, WorkloadError, prepare, read_with_retries};
+use crate::history::{Condition, Outcome as Response};
 use crate::s3client::{Recorder, Session, Target};
 
-/// How large the race is.
+/// The parameters of the workload.
 #[derive(Clone, Copy, Debug)]
 pub struct Race {
-    /// How many clients want each object.
+    /// The number of clients that try to create each object.
     pub clients: u32,
-    /// How many objects there are.
+    /// The number of objects.
     pub keys: u32,
 }
 
@@ -24,36 +24,36 @@ pub struct Race {
 pub async fn run(target: &Target, race: Race) -> Result<Outcome, WorkloadError> {
     let recorder = Arc::new(Recorder::start());
     let (mut inspector, target) = prepare(target, &recorder).await?;
-    let told = run_clients(&target, race, &recorder).await;
-    let mut faults = Vec::new();
+    let responses = run_clients(&target, race, &recorder).await;
+    let mut violations = Vec::new();
     for key in 0..race.keys {
-        let (told, name) = (&told[key as usize], name(key));
-        let (found, _) = read_surely(&mut inspector, &name).await?;
-        faults.extend(judge(told, &found).map(|fault| format!("{name}: {fault}")));
+        let (responses, name) = (&responses[key as usize], name(key));
+        let (found, _) = read_with_retries(&mut inspector, &name).await?;
+        violations.extend(check(responses, &found).map(|violation| format!("{name}: {violation}")));
     }
     let summary = format!("race: {} keys, {} creators each", race.keys, race.clients);
-    Ok(Outcome::judge(&recorder, faults, summary))
+    Ok(Outcome::check(&recorder, violations, summary))
 }
 
-/// What each client was told about each key.
-async fn run_clients(target: &Target, race: Race, recorder: &Arc<Recorder>) -> Vec<Vec<(u32, Told)>> {
+/// Returns the outcomes of all clients for each key.
+async fn run_clients(target: &Target, race: Race, recorder: &Arc<Recorder>) -> Vec<Vec<(u32, Response)>> {
     let start = Arc::new(Barrier::new(race.clients as usize));
     let mut clients = JoinSet::new();
     for client in 1..=race.clients {
         let (mut session, start) = (Session::new(client, target, recorder), Arc::clone(&start));
         clients.spawn(async move {
-            let mut told = Vec::new();
+            let mut responses = Vec::new();
             for key in 0..race.keys {
                 start.wait().await;
-                told.push(session.put(&name(key), body(client, key), Condition::Absent).await);
+                responses.push(session.put(&name(key), body(client, key), Condition::Absent).await);
             }
-            (client, told)
+            (client, responses)
         });
     }
     let mut by_key = vec![Vec::new(); race.keys as usize];
-    for (client, told) in clients.join_all().await {
-        for (key, told) in told.into_iter().enumerate() {
-            by_key[key].push((client, told));
+    for (client, responses) in clients.join_all().await {
+        for (key, response) in responses.into_iter().enumerate() {
+            by_key[key].push((client, response));
         }
     }
     by_key
@@ -67,24 +67,26 @@ fn body(client: u32, key: u32) -> Bytes {
     format!("client {client} for key {key}").into()
 }
 
-/// One winner, and the object is the winner's; none only if somebody's outcome is unknown, and then the object is theirs.
-fn judge(told: &[(u32, Told)], found: &Told) -> Option<String> {
-    let those = |wanted: fn(&Told) -> bool| -> Vec<u32> {
-        told.iter()
-            .filter(|(_, told)| wanted(told))
+/// Checks that at most one client won. All may lose only if some outcome is unknown, and the object must exist if any
+/// client won or failed its precondition.
+fn check(responses: &[(u32, Response)], found: &Response) -> Option<String> {
+    let those = |wanted: fn(&Response) -> bool| -> Vec<u32> {
+        responses
+            .iter()
+            .filter(|(_, response)| wanted(response))
             .map(|(client, _)| *client)
             .collect()
     };
-    let winners = those(|told| *told == Told::Done);
-    let unknown = those(|told| matches!(told, Told::Unknown { .. }));
-    let refused = those(|told| *told == Told::Refused);
+    let winners = those(|response| *response == Response::Done);
+    let unknown = those(|response| matches!(response, Response::Unknown { .. }));
+    let refused = those(|response| *response == Response::Refused);
     match winners.len() {
-        0 if unknown.is_empty() && !refused.is_empty() => Some("all were refused".to_owned()),
-        0 | 1 if *found == Told::NotFound && !(winners.is_empty() && refused.is_empty()) => {
-            Some("it is not there".to_owned())
+        0 if unknown.is_empty() && !refused.is_empty() => Some("all preconditions failed".to_owned()),
+        0 | 1 if *found == Response::NotFound && !(winners.is_empty() && refused.is_empty()) => {
+            Some("the object is missing".to_owned())
         }
         0 | 1 => None,
-        _ => Some(format!("clients {winners:?} were all told that they created it")),
+        _ => Some(format!("clients {winners:?} all succeeded in creating it")),
     }
 }
 
@@ -93,19 +95,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_winner_or_an_unknown_one() {
-        let (done, refused, lost) = (Told::Done, Told::Refused, Told::Unknown { why: String::new() });
-        let there = Told::Found { value: "x".to_owned() };
-        let judge = |told: &[&Told], found: &Told| {
-            let told: Vec<(u32, Told)> = (1..).zip(told.iter().map(|told| (*told).clone())).collect();
-            judge(&told, found).is_none()
+    fn race_needs_one_winner_or_an_unknown_outcome() {
+        let (done, refused, lost) = (
+            Response::Done,
+            Response::Refused,
+            Response::Unknown { why: String::new() },
+        );
+        let stored = Response::Found { value: "x".to_owned() };
+        let check = |responses: &[&Response], found: &Response| {
+            let responses: Vec<(u32, Response)> = (1..)
+                .zip(responses.iter().map(|response| (*response).clone()))
+                .collect();
+            check(&responses, found).is_none()
         };
-        assert!(judge(&[&done, &refused, &lost], &there));
-        assert!(judge(&[&refused, &lost], &there));
-        assert!(judge(&[&lost, &lost], &Told::NotFound));
-        assert!(!judge(&[&done, &done], &there));
-        assert!(!judge(&[&refused, &refused], &there));
-        assert!(!judge(&[&done, &refused], &Told::NotFound));
-        assert!(!judge(&[&refused, &lost], &Told::NotFound));
+        assert!(check(&[&done, &refused, &lost], &stored));
+        assert!(check(&[&refused, &lost], &stored));
+        assert!(check(&[&lost, &lost], &Response::NotFound));
+        assert!(!check(&[&done, &done], &stored));
+        assert!(!check(&[&refused, &refused], &stored));
+        assert!(!check(&[&done, &refused], &Response::NotFound));
+        assert!(!check(&[&refused, &lost], &Response::NotFound));
     }
 }

@@ -1,7 +1,7 @@
-//! Bugs that a build for tests has on demand, and the runs that are to notice them.
+//! The bugs that can be enabled in a test build, and the runs that must detect them.
 //!
-//! The names are those of [`crate::defects`]. Each bug is put into every process of a cluster, and one run follows
-//! another, of the kinds that may show it, until one reports something or time is out.
+//! The names are those of [`crate::defects`]. A bug is enabled in every process of a cluster. The kinds of run that can
+//! expose it are then repeated until one reports a violation or the time limit expires.
 
 use std::fmt::{self, Display, Formatter};
 use std::path::{Path, PathBuf};
@@ -10,120 +10,120 @@ use std::time::Duration;
 
 use trellis_model::claim::transcript::for_nodes;
 
-use super::follow::Follow;
-use super::nemesis::{Harm, Schedule, fittings};
+use super::experiment::{Experiment, ExperimentError, NO_LAYOUT_CHANGED, WorkloadSpec};
+use super::nemesis::{Fault, Schedule, harness};
 use super::operator::Operator;
-use super::scene::{NOTHING_SHOWN, Scene, SceneError, Work};
+use super::replay::ScenarioRunner;
 use super::{Outcome, buckets, chain, mixed, race};
 use crate::clock::Clock;
 use crate::cluster::{Launch, Shape};
 
-/// By which a build for tests is told which bug to have.
+/// The environment variable that selects the bug in a test build.
 pub const BUG_VARIABLE: &str = "TRELLIS_SEEDED_BUG";
-/// How long the clients of one run go on.
+/// How long the clients of one run are active.
 const RUN: Duration = Duration::from_secs(10);
-/// Longer where layouts follow each other.
+/// The duration of runs with layout changes, long cuts or clock skew.
 const LONG_RUN: Duration = Duration::from_secs(20);
-/// How long an operator waits between two layouts, on average.
+/// The average pause between two layouts, in ordinary runs and in runs with rapid changes.
 const OFTEN: Duration = Duration::from_secs(2);
 const SOON: Duration = Duration::from_millis(500);
-/// So much of a fault stands in a table.
-const WORDS_MAX: usize = 90;
+/// The most characters of a violation that the table shows.
+const DESCRIPTION_CHARS_MAX: usize = 90;
 
 /// A kind of run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Setting {
-    /// Creators race while links and processes suffer.
+pub enum RunKind {
+    /// The `race` workload, with network and process faults.
     Race,
-    /// One object is changed step by step meanwhile.
+    /// The `chain` workload, with the same faults.
     Chain,
-    /// A bit of everything meanwhile.
+    /// The `mixed` workload, with the same faults.
     Mixed,
-    /// The same while links are cut for so long that requests end without an answer, and stragglers are given up.
+    /// The `mixed` workload, with links cut for long enough that requests and stragglers time out.
     Cuts,
-    /// The same on very few keys while clocks are wrong.
+    /// The `mixed` workload on one key, with clock skew.
     Clocks,
-    /// Buckets are deleted while others write into them.
+    /// Buckets are deleted while clients write to them.
     Buckets,
-    /// All nodes are killed at once, again and again.
+    /// All nodes are repeatedly killed at once.
     Crashes,
-    /// Five nodes, layouts that follow each other; in the end, all copies compared.
+    /// Five nodes with layout changes. All replicas are compared at the end.
     Layouts,
-    /// Five nodes, one of which is asleep while layouts follow each other as fast as they can.
+    /// Five nodes, one of which is paused during rapid layout changes.
     Sleepers,
-    /// Nodes come back with older copies of their data.
+    /// Nodes restart with older copies of their data.
     Copies,
 }
 
-/// One bug.
+/// A seeded bug.
 #[derive(Clone, Copy, Debug)]
 pub struct Bug {
     /// Its name.
     pub name: &'static str,
-    /// The guard that is left out.
+    /// The guard that the bug removes.
     pub guard: &'static str,
-    settings: &'static [Setting],
-    by: Reporter,
+    run_kinds: &'static [RunKind],
+    by: Detector,
 }
 
-/// Who is known to report a bug.
+/// The tool that is known to detect a bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Reporter {
-    /// Real processes, in a minute or two.
+enum Detector {
+    /// Random runs on real processes, within a minute or two.
     Processes,
-    /// Real processes that take the steps of the model's counterexample.
+    /// A replay of the model's counterexample on real processes.
     Scenario,
-    /// Not they: what it needs comes together too seldom in real time.
+    /// Only other tools, because the conditions for the bug rarely coincide in real time.
     Others,
 }
 
-use Setting::{Buckets, Chain, Clocks, Copies, Crashes, Cuts, Layouts, Mixed, Race, Sleepers};
+use RunKind::{Buckets, Chain, Clocks, Copies, Crashes, Cuts, Layouts, Mixed, Race, Sleepers};
 
-/// Where the model's counterexamples are kept, under the names of their bugs.
+/// The directory of the model's counterexamples, which are named after their bugs.
 const SCENARIOS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../model/scenarios");
 
-const fn bug(name: &'static str, settings: &'static [Setting], guard: &'static str) -> Bug {
+const fn bug(name: &'static str, run_kinds: &'static [RunKind], guard: &'static str) -> Bug {
     Bug {
         name,
         guard,
-        settings,
-        by: Reporter::Processes,
+        run_kinds,
+        by: Detector::Processes,
     }
 }
 
-const fn staged(name: &'static str, guard: &'static str) -> Bug {
+const fn scenario_bug(name: &'static str, guard: &'static str) -> Bug {
     Bug {
-        by: Reporter::Scenario,
+        by: Detector::Scenario,
         ..bug(name, &[], guard)
     }
 }
 
-const fn elusive(name: &'static str, settings: &'static [Setting], guard: &'static str) -> Bug {
+const fn rare_bug(name: &'static str, run_kinds: &'static [RunKind], guard: &'static str) -> Bug {
     Bug {
-        by: Reporter::Others,
-        ..bug(name, settings, guard)
+        by: Detector::Others,
+        ..bug(name, run_kinds, guard)
     }
 }
 
-/// All of them.
+/// All seeded bugs that runs on real processes search for.
 pub const BUGS: [Bug; 33] = [
     bug("write-below-quorum", &[Mixed], "a write is acknowledged by a majority"),
-    bug("read-below-quorum", &[Mixed], "a read asks a majority"),
+    bug("read-below-quorum", &[Mixed], "a read queries a majority"),
     bug(
         "no-write-back",
         &[Mixed],
-        "a read writes back what is not on a majority",
+        "a read writes back a value that is not on a majority",
     ),
     bug("write-back-below-quorum", &[Mixed], "a write-back needs a majority"),
     bug(
         "write-ignores-promise",
         &[Mixed, Chain],
-        "a write below a promise is refused",
+        "a write below a promise is rejected",
     ),
     bug(
         "accept-ignores-promise",
         &[Race, Chain],
-        "a proposal below a promise is refused",
+        "a proposal below a promise is rejected",
     ),
     bug(
         "prepare-below-quorum",
@@ -133,12 +133,12 @@ pub const BUGS: [Bug; 33] = [
     bug(
         "refuses-unsettled",
         &[Mixed, Race, Chain],
-        "a refusal is on a value that is on a majority",
+        "a precondition fails only on a value that is on a majority",
     ),
     bug(
         "forgets-own-proposal",
         &[Chain, Mixed],
-        "a conditional write looks for its own value before it judges again",
+        "a conditional write checks for its own value before it re-evaluates its condition",
     ),
     bug(
         "repeats-replaced-proposal",
@@ -146,46 +146,46 @@ pub const BUGS: [Bug; 33] = [
         "a value that was read and replaced is not proposed again",
     ),
     bug("goes-back", &[Mixed], "a replica never goes back to an older value"),
-    staged("filter-before-merge", "pages are merged before tombstones are left out"),
+    scenario_bug("filter-before-merge", "pages are merged before tombstones are left out"),
     bug("listing-from-one", &[Cuts], "a page comes from a majority"),
-    bug("gate-unchecked", &[Buckets], "a closed gate refuses writes"),
-    elusive(
+    bug("gate-unchecked", &[Buckets], "a closed gate rejects writes"),
+    rare_bug(
         "no-view-on-requests",
         &[Sleepers, Layouts],
-        "a request says under which layouts it was sent",
+        "a request carries its view",
     ),
-    elusive(
+    rare_bug(
         "serves-older-hi",
         &[Sleepers, Layouts],
-        "a replica refuses requests under an older layout",
+        "a replica rejects requests under an older layout",
     ),
-    elusive(
+    rare_bug(
         "quorum-of-newest",
         &[Sleepers, Layouts],
         "a phase needs a majority of every active layout",
     ),
-    elusive(
+    rare_bug(
         "answers-kept-across-views",
         &[Sleepers, Layouts],
-        "answers given under an older view are dropped",
+        "replies under an older view are discarded",
     ),
-    elusive("sync-from-one", &[Layouts], "a new owner pulls from a majority"),
-    elusive(
+    rare_bug("sync-from-one", &[Layouts], "a new owner pulls from a majority"),
+    rare_bug(
         "retires-early",
         &[Layouts],
         "a layout is retired when a majority is synced",
     ),
-    elusive(
+    rare_bug(
         "drops-early",
         &[Layouts],
         "rows are dropped when every node of the newest layout is synced",
     ),
-    elusive(
+    rare_bug(
         "reference-without-data",
         &[Cuts, Layouts],
         "a replica without data does not count for a block",
     ),
-    elusive(
+    rare_bug(
         "block-synced-without-data",
         &[Layouts],
         "a new owner of blocks is synced only with their data",
@@ -193,21 +193,21 @@ pub const BUGS: [Bug; 33] = [
     bug(
         "answers-before-durable",
         &[Crashes],
-        "an answer waits until what it tells of is on disk",
+        "a reply waits until the state that it reports is durable",
     ),
     bug("promises-forgotten", &[Race, Chain], "a promise is stored"),
     bug("changes-lost", &[Mixed], "every change is stored (one in fifty is not)"),
     bug("stamps-shared", &[Clocks], "every process issues its own stamps"),
-    bug("empty-pulls", &[Layouts], "who pulls rows is told all of them"),
+    bug("empty-pulls", &[Layouts], "a pull returns all rows"),
     bug(
         "blocks-at-one-node",
         &[Cuts, Layouts],
-        "a block is at a majority before a row names it",
+        "a block is on a majority before a row refers to it",
     ),
     bug(
         "unreached-is-absent",
         &[Cuts],
-        "a row of which too little was heard is not called absent",
+        "a row is not reported absent without a quorum",
     ),
     bug(
         "unknown-is-done",
@@ -217,57 +217,57 @@ pub const BUGS: [Bug; 33] = [
     bug(
         "old-copy-unnoticed",
         &[Copies],
-        "who comes back with less than it had is refused",
+        "a node that has lost state is rejected",
     ),
     bug(
         "full-unseen",
         &[Layouts],
-        "what nobody saw to be whole is not called full",
+        "full redundancy is reported only with evidence",
     ),
 ];
 
-/// What came of one bug.
+/// The result of the search for one bug.
 #[derive(Clone, Debug)]
-pub struct Hunt {
+pub struct BugResult {
     bug: Bug,
-    /// What was reported first; nothing if nothing was.
+    /// The kind of run that first reported a violation, and that violation.
     caught: Option<(String, String)>,
     took: Duration,
     runs: u32,
 }
 
-/// Where and how long to look.
+/// The configuration of a search for seeded bugs.
 #[derive(Clone, Debug)]
-pub struct Hunting {
-    /// The build for tests.
+pub struct BugSearch {
+    /// The test build of the binary.
     pub binary: PathBuf,
-    /// For each bug.
+    /// The time limit for each bug.
     pub limit: Duration,
-    /// What happens follows from it.
+    /// The seed of the first run.
     pub seed: u64,
 }
 
-/// The head of the table that hunts are the lines of.
-pub const TABLE: &str = "| guard left out | name | reported by | seconds | runs |\n|---|---|---|---|---|";
+/// The header of the Markdown table in which each [`BugResult`] is a row.
+pub const TABLE_HEADER: &str = "| guard left out | name | reported by | seconds | runs |\n|---|---|---|---|---|";
 
-impl Hunting {
-    /// Looks for one bug.
-    pub async fn hunt(&self, bug: Bug) -> std::io::Result<Hunt> {
+impl BugSearch {
+    /// Searches for one bug.
+    pub async fn run_for(&self, bug: Bug) -> std::io::Result<BugResult> {
         let (clock, mut runs, mut caught) = (Clock::start(), 0, None);
         while caught.is_none() && (runs == 0 || clock.elapsed() < self.limit) {
             let environment = vec![(BUG_VARIABLE.to_owned(), bug.name.to_owned())];
             let (kind, found) = match bug.by {
-                Reporter::Scenario => ("scenario".to_owned(), self.follow(bug.name, environment).await?),
-                Reporter::Processes | Reporter::Others => {
-                    let setting = bug.settings[runs as usize % bug.settings.len()];
-                    let kind = format!("{setting:?}").to_lowercase();
-                    (kind, self.run(setting, environment, runs).await?)
+                Detector::Scenario => ("scenario".to_owned(), self.replay(bug.name, environment).await?),
+                Detector::Processes | Detector::Others => {
+                    let run_kind = bug.run_kinds[runs as usize % bug.run_kinds.len()];
+                    let kind = format!("{run_kind:?}").to_lowercase();
+                    (kind, self.run(run_kind, environment, runs).await?)
                 }
             };
             caught = found.map(|what| (kind, what));
             runs += 1;
         }
-        Ok(Hunt {
+        Ok(BugResult {
             bug,
             caught,
             took: clock.elapsed(),
@@ -275,70 +275,78 @@ impl Hunting {
         })
     }
 
-    /// Runs every kind once without any bug: what is reported then is no bug of ours. Returns that.
-    pub async fn control(&self) -> std::io::Result<Vec<(Setting, String)>> {
+    /// Runs every kind of run once without a seeded bug, and returns the violations, which no seeded bug can explain.
+    pub async fn control(&self) -> std::io::Result<Vec<(RunKind, String)>> {
         let mut reported = Vec::new();
-        for setting in [
+        for run_kind in [
             Race, Chain, Mixed, Cuts, Clocks, Buckets, Crashes, Layouts, Sleepers, Copies,
         ] {
-            let found = self.run(setting, Vec::new(), 0).await?;
-            reported.extend(found.map(|what| (setting, what)));
+            let found = self.run(run_kind, Vec::new(), 0).await?;
+            reported.extend(found.map(|what| (run_kind, what)));
         }
         Ok(reported)
     }
 
     async fn run(
         &self,
-        setting: Setting,
+        run_kind: RunKind,
         environment: Vec<(String, String)>,
         run: u32,
     ) -> std::io::Result<Option<String>> {
-        let folder = tempfile::tempdir()?;
-        let mut scene = self.scene(setting, folder.path().to_owned(), self.seed.wrapping_add(run.into()));
-        scene.launch.fittings.environment = environment;
-        Ok(reported(scene.play().await))
+        let directory = tempfile::tempdir()?;
+        let mut experiment = self.experiment(
+            run_kind,
+            directory.path().to_owned(),
+            self.seed.wrapping_add(run.into()),
+        );
+        experiment.launch.harness.environment = environment;
+        Ok(reported(experiment.run().await))
     }
 
-    /// Has processes take the steps of the counterexample of this name.
-    async fn follow(&self, name: &str, environment: Vec<(String, String)>) -> std::io::Result<Option<String>> {
+    /// Replays the counterexample with this name on real processes.
+    async fn replay(&self, name: &str, environment: Vec<(String, String)>) -> std::io::Result<Option<String>> {
         let file = Path::new(SCENARIOS).join(name).with_extension("json");
-        let (_, plot) = for_nodes(&std::fs::read(file)?)?;
-        let folder = tempfile::tempdir()?;
-        let follow = Follow {
+        let (_, plan) = for_nodes(&std::fs::read(file)?)?;
+        let directory = tempfile::tempdir()?;
+        let replay = ScenarioRunner {
             binary: self.binary.clone(),
-            folder: folder.path().to_owned(),
+            directory: directory.path().to_owned(),
             environment,
         };
-        Ok(reported(follow.run(&plot).await))
+        Ok(reported(replay.run(&plan).await))
     }
 
-    fn scene(&self, setting: Setting, folder: PathBuf, seed: u64) -> Scene {
-        let harms = setting.harms();
-        let moves = matches!(setting, Layouts | Sleepers);
+    fn experiment(&self, run_kind: RunKind, directory: PathBuf, seed: u64) -> Experiment {
+        let faults = run_kind.faults();
+        let moves = matches!(run_kind, Layouts | Sleepers);
         let nodes = if moves { 5 } else { 3 };
         let operator = Operator {
             binary: self.binary.clone(),
-            folder: folder.clone(),
+            directory: directory.clone(),
             nodes,
-            every: if setting == Sleepers { SOON } else { OFTEN },
+            every: if run_kind == Sleepers { SOON } else { OFTEN },
             factors: vec![3],
             seed,
             count: Arc::default(),
         };
-        Scene {
-            work: setting.work(seed),
+        Experiment {
+            work: run_kind.work(seed),
             launch: Launch {
                 binary: self.binary.clone(),
-                folder,
+                folder: directory,
                 nodes,
-                shape: if setting == Crashes { Shape::Dev } else { Shape::Servers },
+                shape: if run_kind == Crashes {
+                    Shape::Dev
+                } else {
+                    Shape::Servers
+                },
                 trace: None,
-                fittings: fittings(&harms),
+                harness: harness(&faults),
             },
             schedule: Schedule {
-                harms,
+                faults,
                 every: Duration::from_millis(700),
-                outage_max: setting.outage_max(),
+                outage_max: run_kind.outage_max(),
                 seed,
                 operator: moves.then_some(operator),
             },
@@ -346,33 +354,39 @@ impl Hunting {
     }
 }
 
-impl Setting {
-    fn harms(self) -> Vec<Harm> {
+impl RunKind {
+    fn faults(self) -> Vec<Fault> {
         match self {
             Race | Chain | Mixed | Buckets => {
-                vec![Harm::Kill, Harm::Pause, Harm::Cut, Harm::CutOneWay, Harm::Delay]
+                vec![Fault::Kill, Fault::Pause, Fault::Cut, Fault::CutOneWay, Fault::Delay]
             }
-            Cuts => vec![Harm::Cut, Harm::CutOneWay],
-            Clocks => vec![Harm::Skew],
-            Crashes => vec![Harm::Kill],
-            Layouts => vec![Harm::Kill, Harm::Oversleep, Harm::Cut, Harm::CutOneWay, Harm::Delay],
-            Sleepers => vec![Harm::Oversleep],
-            Copies => vec![Harm::OldCopy],
+            Cuts => vec![Fault::Cut, Fault::CutOneWay],
+            Clocks => vec![Fault::Skew],
+            Crashes => vec![Fault::Kill],
+            Layouts => vec![
+                Fault::Kill,
+                Fault::Oversleep,
+                Fault::Cut,
+                Fault::CutOneWay,
+                Fault::Delay,
+            ],
+            Sleepers => vec![Fault::Oversleep],
+            Copies => vec![Fault::OldCopy],
         }
     }
 
-    /// How long a process is gone or silent; links are bad for six times as long.
+    /// The longest time for which a process is down or paused. Network faults last six times as long.
     fn outage_max(self) -> Duration {
         match self {
             Race | Chain | Mixed | Buckets | Crashes | Layouts | Sleepers | Copies => Duration::from_millis(500),
-            // Requests end after five seconds, and stragglers are given up after three.
+            // Requests time out after five seconds, and stragglers after three.
             Cuts | Clocks => Duration::from_secs(2),
         }
     }
 
-    fn work(self, seed: u64) -> Work {
+    fn work(self, seed: u64) -> WorkloadSpec {
         let mixed = |keys, duration| {
-            Work::Mixed(mixed::Mixed {
+            WorkloadSpec::Mixed(mixed::Mixed {
                 clients: 16,
                 keys,
                 duration,
@@ -380,12 +394,12 @@ impl Setting {
             })
         };
         match self {
-            Race => Work::Race(race::Race { clients: 32, keys: 100 }),
-            Chain => Work::Chain(chain::Chain {
+            Race => WorkloadSpec::Race(race::Race { clients: 32, keys: 100 }),
+            Chain => WorkloadSpec::Chain(chain::Chain {
                 clients: 16,
                 duration: RUN,
             }),
-            Buckets => Work::Buckets(buckets::Buckets {
+            Buckets => WorkloadSpec::Buckets(buckets::Buckets {
                 clients: 8,
                 duration: RUN,
                 seed,
@@ -397,54 +411,54 @@ impl Setting {
     }
 }
 
-/// What a run has to say against the nodes, in a few words.
-fn reported(played: Result<Outcome, SceneError>) -> Option<String> {
-    match played {
+/// A short description of the first violation or error of a run, if any.
+fn reported(result: Result<Outcome, ExperimentError>) -> Option<String> {
+    match result {
         Ok(outcome) => match outcome.found.first() {
             Some(kind) => Some(kind.sentence().to_owned()),
             None => outcome
-                .faults
+                .violations
                 .iter()
-                .find(|fault| *fault != NOTHING_SHOWN)
-                .map(|fault| in_short(fault)),
+                .find(|violation| *violation != NO_LAYOUT_CHANGED)
+                .map(|violation| abbreviate(violation)),
         },
-        Err(error) => Some(in_short(&error.to_string())),
+        Err(error) => Some(abbreviate(&error.to_string())),
     }
 }
 
-fn in_short(text: &str) -> String {
+fn abbreviate(text: &str) -> String {
     let line = text.lines().next().unwrap_or_default().replace('|', "/");
-    match line.char_indices().nth(WORDS_MAX) {
+    match line.char_indices().nth(DESCRIPTION_CHARS_MAX) {
         Some((end, _)) => format!("{}…", &line[..end]),
         None => line,
     }
 }
 
 impl Bug {
-    /// Do processes report it, as far as is known?
+    /// Whether runs on real processes are known to detect the bug.
     pub fn is_expected(&self) -> bool {
-        self.by != Reporter::Others
+        self.by != Detector::Others
     }
 }
 
-impl Hunt {
-    /// Was it noticed?
+impl BugResult {
+    /// Whether the bug was detected.
     pub fn is_caught(&self) -> bool {
         self.caught.is_some()
     }
 
-    /// Was it not, though processes are known to report it?
+    /// Whether the bug was not detected, although runs on real processes are known to detect it.
     pub fn is_missed(&self) -> bool {
         self.bug.is_expected() && !self.is_caught()
     }
 }
 
-impl Display for Hunt {
+impl Display for BugResult {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let Bug { name, guard, .. } = self.bug;
         let by = match &self.caught {
             Some((kind, what)) => format!("{kind}: {what}"),
-            None => "**nobody**".to_owned(),
+            None => "**not detected**".to_owned(),
         };
         write!(
             f,
@@ -460,12 +474,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_reported_fits_into_a_table() {
-        let fault = Outcome {
-            faults: vec![NOTHING_SHOWN.to_owned(), format!("{}|\nmore", "x".repeat(99))],
+    fn violation_is_abbreviated_for_the_table() {
+        let violation = Outcome {
+            violations: vec![NO_LAYOUT_CHANGED.to_owned(), format!("{}|\nmore", "x".repeat(99))],
             ..Outcome::default()
         };
-        assert_eq!(reported(Ok(fault)), Some(format!("{}…", "x".repeat(WORDS_MAX))));
+        assert_eq!(
+            reported(Ok(violation)),
+            Some(format!("{}…", "x".repeat(DESCRIPTION_CHARS_MAX)))
+        );
         assert_eq!(reported(Ok(Outcome::default())), None);
     }
 }

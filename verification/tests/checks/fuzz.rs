@@ -1,4 +1,4 @@
-//! No input makes a reader panic, or ask for memory beyond reason.
+//! No input makes a parser panic or allocate an unreasonable amount of memory.
 
 use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -10,25 +10,21 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use trellis_verification::fuzz::mutate::mutated;
 use trellis_verification::fuzz::{TARGETS, Target, corpus};
 
-/// Inputs that are made for each target.
+/// The number of mutated inputs for each target.
 const MUTATED: usize = 2_000;
-/// Address space that this process gets beyond what it has: an allocation that goes with a length in a message fails.
+/// The additional address space that the process gets, so that an allocation sized by an untrusted length fails.
 const MEMORY_MAX_BYTES: u64 = 512 << 20;
 /// Set in the process that runs only the test with the memory limit.
 const IS_ISOLATED: &str = "FUZZ_TEST_IS_ISOLATED";
-/// The whole corpus.
+/// The maximum size of the entire corpus.
 const CORPUS_MAX_BYTES: u64 = 200 << 10;
 
 #[test]
-fn readers_survive_whatever_they_are_given() {
+fn parsers_survive_mutated_inputs() {
     // The memory limit applies to the whole process, so it must not be shared with other tests.
     if std::env::var_os(IS_ISOLATED).is_none() {
         let mut isolated = Command::new(std::env::current_exe().unwrap());
-        isolated.args([
-            "--exact",
-            "fuzz::readers_survive_whatever_they_are_given",
-            "--nocapture",
-        ]);
+        isolated.args(["--exact", "fuzz::parsers_survive_mutated_inputs", "--nocapture"]);
         let output = isolated.env(IS_ISOLATED, "1").output().unwrap();
         let has_passed = String::from_utf8_lossy(&output.stdout).contains(" 1 passed");
         assert!(has_passed, "{}", String::from_utf8_lossy(&output.stderr));
@@ -40,11 +36,11 @@ fn readers_survive_whatever_they_are_given() {
         current: Some(limit),
         maximum,
     };
-    // Traces of a simulated run are made before memory becomes scarce.
+    // Generate the samples, which include simulated runs, before the memory limit applies.
     let targets = TARGETS.map(|target| (target, target.seeds().unwrap()));
     setrlimit(Resource::As, limit).unwrap();
     for (target, seeds) in targets {
-        assert!(!seeds.is_empty(), "{} has nothing to begin with", target.name);
+        assert!(!seeds.is_empty(), "{} has no seed inputs", target.name);
         let mut rng = Rng::with_seed(1);
         let made = (0..MUTATED).map(|_| mutated(&seeds, &mut rng));
         let inputs: Vec<Vec<u8>> = seeds.iter().cloned().chain(made).collect();
@@ -54,7 +50,7 @@ fn readers_survive_whatever_they_are_given() {
     }
 }
 
-/// An input that ends the process at once, as too great an allocation does, is left in the file.
+/// Saves the input first, so that it remains if the process aborts, for example on an excessive allocation.
 fn survives(target: Target, input: &[u8]) {
     let kept = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("fuzz-{}", target.name));
     fs::write(&kept, input).unwrap();
@@ -69,7 +65,7 @@ fn address_space_bytes() -> u64 {
 }
 
 #[test]
-fn the_corpus_is_small_and_nothing_in_it_is_forgotten() {
+fn corpus_is_small_and_every_directory_has_a_target() {
     let mut bytes = 0;
     for target in TARGETS {
         for file in target.files().unwrap() {
@@ -87,7 +83,7 @@ fn the_corpus_is_small_and_nothing_in_it_is_forgotten() {
 }
 
 #[test]
-fn a_reader_that_fails_is_found() {
+fn mutation_finds_a_panicking_parser() {
     let fragile: fn(&[u8]) = |data| assert!(!data.windows(2).any(|pair| pair == [0xff, 0xff]));
     let (seeds, mut rng) = (vec![b"a message".to_vec()], Rng::with_seed(1));
     let fails = (0..MUTATED).any(|_| {

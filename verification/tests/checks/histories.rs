@@ -1,5 +1,5 @@
-//! The history checkers against forged histories: each bad one is rejected by its name, each good one accepted; and
-//! against random ones, where the brute-force twin knows the truth.
+//! Tests the history checkers. Invalid example histories must be rejected with the right anomaly, and valid ones
+//! accepted. On random histories, the checkers must agree with a brute-force search.
 
 use proptest::prelude::*;
 use trellis_verification::history::anomaly::Kind;
@@ -109,7 +109,7 @@ fn assert_bad(kind: Kind, history: &[Operation]) {
     assert_eq!(
         brute::is_linearizable(steps),
         is_page_rule,
-        "the twin disagrees about\n{report}"
+        "the brute-force checker disagrees about\n{report}"
     );
 }
 
@@ -127,7 +127,7 @@ fn assert_good(history: &[Operation]) {
 }
 
 #[test]
-fn lost_writes_are_named() {
+fn lost_writes_are_detected() {
     assert_bad(
         Kind::LostWrite,
         &[put(0, 10, "a"), put(20, 30, "b"), get(40, 50, Some("a"))],
@@ -145,7 +145,7 @@ fn lost_writes_are_named() {
 }
 
 #[test]
-fn what_comes_back_is_named() {
+fn reappearing_deleted_values_are_detected() {
     assert_bad(
         Kind::DeletedReturned,
         &[put(0, 10, "a"), delete(20, 30), get(40, 50, Some("a"))],
@@ -162,7 +162,7 @@ fn what_comes_back_is_named() {
 }
 
 #[test]
-fn values_from_nowhere_are_named() {
+fn reads_of_unwritten_values_are_detected() {
     assert_bad(Kind::UnwrittenValue, &[put(0, 10, "a"), get(20, 30, Some("x"))]);
     assert_bad(Kind::FutureValue, &[get(0, 10, Some("a")), put(20, 30, "a")]);
     let failed = Outcome::Failed {
@@ -175,7 +175,7 @@ fn values_from_nowhere_are_named() {
 }
 
 #[test]
-fn broken_conditions_are_named() {
+fn violated_conditions_are_detected() {
     let create = |call, value| put_if(call, call + 10, value, Condition::Absent, Outcome::Done);
     assert_bad(Kind::TwoWinners, &[create(0, "a"), create(5, "b")]);
     let from_a = |call, value| put_if(call, call + 10, value, is("a"), Outcome::Done);
@@ -200,9 +200,10 @@ fn broken_conditions_are_named() {
     assert_bad(Kind::AnsweredAgainstCondition, &[put(0, 3, "a"), at(5, 9, read, found)]);
 }
 
-/// A conditional write of unknown outcome takes effect once at most: it takes all five operations to see the second time.
+/// A conditional write with an unknown outcome takes effect at most once. Detecting a second effect needs all five
+/// operations.
 #[test]
-fn entangled_violations_are_found_and_cut_to_the_conflict() {
+fn violation_across_several_operations_is_shrunk_to_its_conflict() {
     let once = put_if(10, 20, "a", Condition::Absent, unknown());
     let mut history = vec![
         once,
@@ -252,7 +253,7 @@ fn pages_are_reads_of_every_key_in_their_range() {
 }
 
 #[test]
-fn what_the_specification_allows_is_accepted() {
+fn histories_that_the_specification_allows_are_accepted() {
     // An unconditional write may take effect several times inside its interval, even around a conditional one.
     assert_good(&[
         put(0, 100, "a"),
@@ -272,7 +273,7 @@ fn what_the_specification_allows_is_accepted() {
         get(80, 90, Some("a")),
     ]);
     assert_good(&[lost, get(20, 30, None)]);
-    // Of racing creators one is told 200, or its outcome is unknown.
+    // The one winner of a race to create an object gets 200, or its outcome is unknown.
     let create = |value, outcome| put_if(0, 10, value, Condition::Absent, outcome);
     assert_good(&[
         create("a", Outcome::Refused),
@@ -282,7 +283,7 @@ fn what_the_specification_allows_is_accepted() {
 }
 
 #[test]
-fn files_keep_histories_and_refuse_nonsense() {
+fn history_files_round_trip_and_invalid_ones_are_rejected() {
     let history = vec![
         put_if(1, 2, "a", Condition::Absent, Outcome::Done),
         get(3, 4, None),
@@ -299,7 +300,7 @@ fn files_keep_histories_and_refuse_nonsense() {
         file::write(&path, &[bad]).unwrap();
         assert!(matches!(
             file::read(&path),
-            Err(file::ReadError::Nonsense { line: 1, .. })
+            Err(file::ReadError::Invalid { line: 1, .. })
         ));
     }
     assert!(matches!(
@@ -318,9 +319,9 @@ fn the_example_of_the_documentation_is_a_history() {
     assert_good(&history);
 }
 
-/// The same after a long chain of conditional writes: found quickly, and still blamed on few.
+/// The same conflict after a long chain of conditional writes is found quickly, and still attributed to few operations.
 #[test]
-fn conflicts_are_cut_out_of_long_histories() {
+fn conflict_in_a_long_history_is_shrunk() {
     let mut history = vec![put(0, 1, "step 0")];
     for step in 1..4000 {
         let condition = is(&format!("step {}", step - 1));
@@ -352,7 +353,7 @@ fn conflicts_are_cut_out_of_long_histories() {
     );
 }
 
-/// One operation of a small vocabulary; many of them contradict each other.
+/// An operation from a small set of values, so that many histories are invalid.
 fn operation() -> impl Strategy<Value = Operation> {
     let value = prop_oneof![Just("a"), Just("b"), Just("c"), Just("d")];
     let condition = prop_oneof![
@@ -380,9 +381,10 @@ fn operation() -> impl Strategy<Value = Operation> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 20_000, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Named rules are sound, the whole is exact, and what is blamed is a conflict by itself.
+    /// The named rules are sound, the overall verdict is exact, and the reported operations form a conflict on their
+    /// own.
     #[test]
-    fn the_verdict_is_the_twins_verdict(history in proptest::collection::vec(operation(), 0..8)) {
+    fn verdict_agrees_with_brute_force(history in proptest::collection::vec(operation(), 0..8)) {
         let keys = key::split(&history);
         let is_good = keys.values().all(|key| brute::is_linearizable(&key.steps));
         prop_assert_eq!(check(&history).is_good(), is_good, "{:#?}", history);

@@ -2,8 +2,8 @@
 
 #![expect(clippy::unwrap_used, reason = "test helpers fail like tests")]
 
-mod arrows;
+mod dependencies;
 mod fuzz;
 mod histories;
-mod laws;
+mod properties;
 mod tidy;

@@ -1,8 +1,8 @@
-//! What a reader should never meet in this repository, and what must be where a document says.
+//! Repository hygiene: file lengths, forbidden markers, machine-specific paths, glob imports and links in documents.
 
 use std::path::{Path, PathBuf};
 
-/// Longer files hide a second noun.
+/// A longer file probably has more than one responsibility.
 const LINES_MAX: usize = 500;
 
 /// Files that are longer, each with the reason.
@@ -14,25 +14,22 @@ const LONG_FILES: [(&str, &str); 2] = [
     ("spec/src/flaw.rs", "it is one enum, with a variant for each guard"),
 ];
 
-/// Types with a field that is not written, each with the reason. Encodings are held to values that a reader makes up
-/// (`node/src/testing/fuzzing/choices.rs`), and it would not miss such a field.
-const UNWRITTEN: [(&str, &str); 4] = [
-    ("node/admin/src/refusal.rs", "the answer itself has the status"),
-    (
-        "node/cluster/src/common/limits.rs",
-        "the size of parts is in no configuration",
-    ),
+/// Files with a field that serde skips, each with the reason. Round-trip tests generate their values by deserialising
+/// (`node/src/testing/fuzzing/choices.rs`), so they cannot detect that such a field is lost.
+const SKIPPED_FIELD_FILES: [(&str, &str); 4] = [
+    ("node/admin/src/error.rs", "the status is in the HTTP response"),
+    ("node/cluster/src/common/limits.rs", "the part size is not configurable"),
     (
         "s3api/src/store/multipart.rs",
-        "how a part is encrypted is told when it was just stored",
+        "a part's encryption is reported only in the response to its upload",
     ),
     (
         "s3api/src/store/scan.rs",
-        "whose an upload is follows from its headers, which are written",
+        "an upload's owner is derived from its headers, which are serialised",
     ),
 ];
 
-/// Folders that are not ours to judge.
+/// Directories that are not checked.
 const SKIPPED: [&str; 3] = ["target", ".git", "node_modules"];
 
 /// Words split in two, so that this file does not contain them.
@@ -46,13 +43,13 @@ const FORBIDDEN_IN_CODE: [(&str, &str); 5] = [
 const SKIPPED_FIELD: (&str, &str) = ("#[serde(sk", "ip");
 const MACHINE_PATHS: [(&str, &str); 3] = [("/ro", "ot/"), ("/ho", "me/"), ("/wo", "rk/")];
 
-/// Everything untidy about one file, named by its path from the root of the repository.
+/// All problems of one file. `path` is relative to the root of the repository.
 fn untidy(path: &str, text: &str, root: &Path) -> Vec<String> {
     let mut found = Vec::new();
     if path.ends_with(".rs") {
         found.extend(containing(text, &FORBIDDEN_IN_CODE));
         found.extend(too_long(path, text));
-        if !UNWRITTEN.iter().any(|(name, _)| *name == path) {
+        if !SKIPPED_FIELD_FILES.iter().any(|(name, _)| *name == path) {
             found.extend(containing(text, &[SKIPPED_FIELD]));
         }
         found.extend(glob_imports(path, text));
@@ -74,12 +71,12 @@ fn containing(text: &str, words: &[(&str, &str)]) -> Vec<String> {
 }
 
 fn too_long(path: &str, text: &str) -> Option<String> {
-    let (lines, excuse) = (text.lines().count(), LONG_FILES.iter().find(|(name, _)| *name == path));
-    match (lines > LINES_MAX, excuse) {
+    let (lines, exemption) = (text.lines().count(), LONG_FILES.iter().find(|(name, _)| *name == path));
+    match (lines > LINES_MAX, exemption) {
         (true, None) => Some(format!(
             "has {lines} lines, more than {LINES_MAX}, and no reason is given"
         )),
-        (false, Some(_)) => Some("has become short and needs no excuse any more".to_owned()),
+        (false, Some(_)) => Some("is now short enough; remove its exemption".to_owned()),
         (true, Some(_)) | (false, None) => None,
     }
 }
@@ -96,13 +93,13 @@ fn ignored_tests(path: &str, text: &str) -> Option<String> {
         .then(|| "has tests that never run; move them to the crate's `tests` directory".to_owned())
 }
 
-/// Names arrive one by one, but for a test that looks at its own module or needs a prelude.
+/// Glob imports are allowed only in tests, for their parent module or a prelude.
 fn glob_imports(path: &str, text: &str) -> Option<String> {
     let is_test_file = path.contains("/tests/") || path.ends_with("/tests.rs");
     let before_tests = text.split("#[cfg(test)]\nmod ").next().unwrap_or_default();
     let is_glob = |line: &&str| line.trim_start().starts_with("use ") && line.ends_with("::*;");
     let first = before_tests.lines().find(is_glob).filter(|_| !is_test_file)?;
-    Some(format!("imports without naming: {first}"))
+    Some(format!("has a glob import: {first}"))
 }
 
 /// Relative links of a Markdown document whose file, or whose heading in a Markdown file, does not exist.
@@ -154,7 +151,7 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_owned()
 }
 
-/// Every text file below a folder, with its path from the root.
+/// Collects every text file below a directory, with its path relative to the root.
 fn files(folder: &Path, root: &Path, found: &mut Vec<(String, String)>) {
     for entry in std::fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
@@ -180,10 +177,10 @@ fn the_repository_is_tidy() {
     );
     let untidy: Vec<String> = all.iter().flat_map(|(path, text)| untidy(path, text, &root)).collect();
     assert!(untidy.is_empty(), "{}", untidy.join("\n"));
-    for (path, reason) in LONG_FILES.into_iter().chain(UNWRITTEN) {
+    for (path, reason) in LONG_FILES.into_iter().chain(SKIPPED_FIELD_FILES) {
         assert!(
             root.join(path).exists() && !reason.is_empty(),
-            "{path} is excused but not there"
+            "{path} is exempt but does not exist"
         );
     }
 }

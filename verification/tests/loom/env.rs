@@ -1,4 +1,4 @@
-//! Around the node: a clock that stands still, nothing left to chance, and threads in place of tasks.
+//! The environment for loom tests: a frozen clock, no randomness, and threads instead of tasks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,9 +9,9 @@ use trellis_node::env::{Clock, Spawn};
 
 use crate::spawn;
 
-pub(crate) struct Still;
+pub(crate) struct Frozen;
 
-impl Clock for Still {
+impl Clock for Frozen {
     fn wall_us(&self) -> u64 {
         0
     }
@@ -20,19 +20,19 @@ impl Clock for Still {
         Duration::ZERO
     }
 
-    /// Never ends: so a wake-up that is missed shows, however little it would cost.
+    /// Never completes, so that a timeout cannot hide a missed wake-up.
     fn sleep(&self, _: Duration) -> Boxed<'static, ()> {
         Box::pin(std::future::pending())
     }
 }
 
-impl Random for Still {
+impl Random for Frozen {
     fn fill(&self, bytes: &mut [u8]) {
         bytes.fill(0);
     }
 }
 
-impl Spawn for Still {
+impl Spawn for Frozen {
     fn spawn(&self, _: &'static str, task: Boxed<'static, ()>) {
         spawn(move || block_on(task));
     }
@@ -40,8 +40,8 @@ impl Spawn for Still {
 
 pub(crate) fn env() -> Env {
     Env {
-        clock: Arc::new(Still),
-        random: Arc::new(Still),
-        spawner: Arc::new(Still),
+        clock: Arc::new(Frozen),
+        random: Arc::new(Frozen),
+        spawner: Arc::new(Frozen),
     }
 }

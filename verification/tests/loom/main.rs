@@ -1,27 +1,28 @@
-//! Hand-made concurrent code of the node, in every order that its threads may run in.
+//! Checks the node's custom synchronisation code under all thread interleavings, up to a preemption bound.
 //!
-//! The files themselves are included here, with loom's twins in place of what `trellis_node::sync` has; nothing is built
-//! twice for it. A wake-up that can be missed shows as a deadlock, an answer before its time as a failed assertion. Each
-//! test says which mistakes it was seen to find.
+//! The node's source files are included directly, with loom's primitives in place of `trellis_env::sync`, so no crate
+//! is built twice. A missed wake-up appears as a deadlock, and a premature result as a failed assertion. Each test
+//! lists the bugs that it has been shown to detect.
 //!
-//! tokio's `Notify` and `oneshot` have twins that promise what their documentation does, and no more. Waits that end by
-//! themselves do not end here, so that a missed wake-up shows however little it would cost. The disk is in memory.
+//! The models of tokio's `Notify` and `oneshot` give only the documented guarantees. Timeouts never expire, so they
+//! cannot hide a missed wake-up. The disk is in memory.
 //!
-//! Not tried here is what uses the primitives of tokio and the standard library plainly, so that only those could be wrong:
+//! Code that makes only straightforward use of tokio's and the standard library's primitives is not tested here:
 //!
-//! - the pool of threads for blocks, and the windows of links (two semaphores, always taken in the same order);
-//! - the turns of conditional writes and of blocks (a mutex for each stripe);
-//! - tables behind one mutex in which every change stands for itself, as caches, and `watch` channels;
-//! - the watch of disks (a flag and its condition variable), news of members, and orders to scrub (`notify_one`, which one task
-//!   waits for beside a clock);
-//! - a disk that fills up: who waits for room looks again by the clock.
+//! - the thread pool for blocks, and the windows of peer connections (two semaphores, always acquired in the same
+//!   order);
+//! - the locks of conditional writes and of blocks (one mutex per stripe);
+//! - tables behind one mutex whose changes are independent, such as caches, and `watch` channels;
+//! - the disk monitor (a flag and its condition variable), membership changes, and scrub requests (`notify_one`, on
+//!   which one task waits with a timeout);
+//! - a full disk, where tasks poll for free space on a timer.
 
 #![expect(
     dead_code,
     unreachable_pub,
     reason = "the node uses more of these files than the tests do"
 )]
-#![expect(clippy::unwrap_used, reason = "helpers of tests fail like tests")]
+#![expect(clippy::unwrap_used, reason = "test helpers fail like tests")]
 
 use std::sync::Arc;
 
@@ -40,17 +41,17 @@ extern crate self as trellis_cluster;
 extern crate self as trellis_storage;
 use cluster::{Coordinator, Redundancy, assess_redundancy, changes, wire};
 use link::{Lane, LinkError, Message, connection, frame, limits};
-use storage::{Batch, CORRUPT_VALUE, Change, Position, Room, Rows, RowsError};
-use storage::{direct, dirty, fault, files, folder, index, log, progress, rows};
+use storage::{Batch, CORRUPT_VALUE, Change, Position, Rows, RowsError, SpaceClass};
+use storage::{data_dir, direct, dirty, fault, files, index, log, progress, rows};
 
-/// In words: the node does more on a thread than loom expects.
+/// In machine words. The node needs more stack than loom's default.
 const STACK_SIZE: usize = 1 << 16;
 
-/// Tries all orders in which a thread is interrupted at most so often where it need not be.
-fn explore(interruptions: usize, scenario: impl Fn() + Sync + Send + 'static) {
+/// Runs the scenario under all interleavings with at most `preemptions` preemptions.
+fn explore(preemptions: usize, scenario: impl Fn() + Sync + Send + 'static) {
     let mut builder = loom::model::Builder::new();
-    builder.preemption_bound = Some(interruptions);
-    // Some scenes open a store again, which takes many steps of one thread.
+    builder.preemption_bound = Some(preemptions);
+    // Some scenarios reopen a store, which takes many steps on one thread.
     builder.max_branches = 10_000;
     let scenario = Arc::new(scenario);
     builder.check(move || {
@@ -59,7 +60,7 @@ fn explore(interruptions: usize, scenario: impl Fn() + Sync + Send + 'static) {
     });
 }
 
-/// A thread of a scene.
+/// Spawns a thread in a scenario.
 fn spawn<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
     Builder::new().stack_size(STACK_SIZE).spawn(work).unwrap()
 }

@@ -1,4 +1,4 @@
-//! Loom's twins of what `trellis_node::sync` has, and a `Notify` that promises no more than tokio's documentation does.
+//! Loom's replacements for `trellis_env::sync`, including a `Notify` that gives only tokio's documented guarantees.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -10,8 +10,8 @@ use std::time::Duration;
 pub(crate) use loom::sync::atomic::{AtomicU64, Ordering};
 pub(crate) use loom::sync::{Arc, Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-/// Waits that end by themselves do so at once if no time is given, and else never: so a wake-up that is missed shows,
-/// however little it would cost.
+/// A condition variable whose timeouts expire immediately if they are zero, and otherwise never, so that they cannot
+/// hide a missed wake-up.
 #[derive(Debug, Default)]
 pub(crate) struct Condvar(loom::sync::Condvar);
 
@@ -54,22 +54,22 @@ impl Condvar {
     }
 }
 
-/// Wakes those who wait. A [`Notified`] hears of every call for all that follows its making.
+/// A model of tokio's `Notify`. A [`Notified`] observes every call of `notify_waiters` after its creation.
 #[derive(Debug, Default)]
 pub(crate) struct Notify(Mutex<Calls>);
 
 #[derive(Debug, Default)]
 struct Calls {
-    /// Those for all who wait.
+    /// The number of calls of `notify_waiters`.
     count: u64,
-    /// There was one for one, whom it has not reached yet.
-    is_one_due: bool,
+    /// Whether a call of `notify_one` has not been consumed yet.
+    has_permit: bool,
     waiting: Vec<Waker>,
 }
 
 pub(crate) struct Notified<'a> {
     notify: &'a Notify,
-    made_at: u64,
+    created_at: u64,
 }
 
 impl Notify {
@@ -81,20 +81,23 @@ impl Notify {
         self.call(|calls| calls.count += 1);
     }
 
-    /// For where only one waits at a time.
+    /// Only correct if there is at most one waiter at a time.
     pub(crate) fn notify_one(&self) {
-        self.call(|calls| calls.is_one_due = true);
+        self.call(|calls| calls.has_permit = true);
     }
 
     pub(crate) fn notified(&self) -> Notified<'_> {
-        let made_at = self.0.lock().unwrap().count;
-        Notified { notify: self, made_at }
+        let created_at = self.0.lock().unwrap().count;
+        Notified {
+            notify: self,
+            created_at,
+        }
     }
 
-    fn call(&self, note: impl FnOnce(&mut Calls)) {
+    fn call(&self, update: impl FnOnce(&mut Calls)) {
         let waiting = {
             let mut calls = self.0.lock().unwrap();
-            note(&mut calls);
+            update(&mut calls);
             std::mem::take(&mut calls.waiting)
         };
         waiting.into_iter().for_each(Waker::wake);
@@ -103,7 +106,7 @@ impl Notify {
 
 impl Notified<'_> {
     pub(crate) fn enable(self: Pin<&mut Self>) -> bool {
-        self.notify.0.lock().unwrap().count != self.made_at
+        self.notify.0.lock().unwrap().count != self.created_at
     }
 }
 
@@ -112,7 +115,7 @@ impl Future for Notified<'_> {
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
         let mut calls = self.notify.0.lock().unwrap();
-        if calls.count != self.made_at || std::mem::take(&mut calls.is_one_due) {
+        if calls.count != self.created_at || std::mem::take(&mut calls.has_permit) {
             return Poll::Ready(());
         }
         calls.waiting.push(context.waker().clone());
@@ -121,7 +124,7 @@ impl Future for Notified<'_> {
 }
 
 pub(crate) mod oneshot {
-    //! One answer for one who waits.
+    //! A model of tokio's `oneshot` channel.
 
     use std::future::Future;
     use std::pin::Pin;
@@ -130,32 +133,32 @@ pub(crate) mod oneshot {
 
     use super::Mutex;
 
-    enum Answer<T> {
+    enum Slot<T> {
         Awaited(Option<Waker>),
         Here(T),
         Never,
     }
 
-    pub(crate) struct Sender<T>(Arc<Mutex<Answer<T>>>);
+    pub(crate) struct Sender<T>(Arc<Mutex<Slot<T>>>);
 
-    pub(crate) struct Receiver<T>(Arc<Mutex<Answer<T>>>);
+    pub(crate) struct Receiver<T>(Arc<Mutex<Slot<T>>>);
 
     pub(crate) fn channel<T>() -> (Sender<T>, Receiver<T>) {
-        let answer = Arc::new(Mutex::new(Answer::Awaited(None)));
-        (Sender(answer.clone()), Receiver(answer))
+        let value = Arc::new(Mutex::new(Slot::Awaited(None)));
+        (Sender(value.clone()), Receiver(value))
     }
 
     impl<T> Sender<T> {
-        pub(crate) fn send(self, answer: T) -> Result<(), T> {
-            self.tell(Answer::Here(answer));
+        pub(crate) fn send(self, value: T) -> Result<(), T> {
+            self.resolve(Slot::Here(value));
             Ok(())
         }
 
-        fn tell(&self, answer: Answer<T>) {
+        fn resolve(&self, value: Slot<T>) {
             let mut held = self.0.lock().unwrap();
-            let Answer::Awaited(waiting) = &mut *held else { return };
+            let Slot::Awaited(waiting) = &mut *held else { return };
             let waiting = waiting.take();
-            *held = answer;
+            *held = value;
             drop(held);
             waiting.into_iter().for_each(Waker::wake);
         }
@@ -163,7 +166,7 @@ pub(crate) mod oneshot {
 
     impl<T> Drop for Sender<T> {
         fn drop(&mut self) {
-            self.tell(Answer::Never);
+            self.resolve(Slot::Never);
         }
     }
 
@@ -172,13 +175,13 @@ pub(crate) mod oneshot {
 
         fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
             let mut held = self.0.lock().unwrap();
-            match std::mem::replace(&mut *held, Answer::Never) {
-                Answer::Awaited(_) => {
-                    *held = Answer::Awaited(Some(context.waker().clone()));
+            match std::mem::replace(&mut *held, Slot::Never) {
+                Slot::Awaited(_) => {
+                    *held = Slot::Awaited(Some(context.waker().clone()));
                     Poll::Pending
                 }
-                Answer::Here(answer) => Poll::Ready(Ok(answer)),
-                Answer::Never => Poll::Ready(Err(())),
+                Slot::Here(value) => Poll::Ready(Ok(value)),
+                Slot::Never => Poll::Ready(Err(())),
             }
         }
     }

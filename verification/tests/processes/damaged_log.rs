@@ -8,11 +8,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde_json::Value;
 use tempfile::TempDir;
-use trellis_verification::cluster::{Cluster, Fittings, Launch, Shape};
+use trellis_verification::cluster::{Cluster, Harness, Launch, Shape};
 use trellis_verification::history::{Condition, Outcome};
 use trellis_verification::s3client::{Recorder, Session};
 
-use super::program::trellis;
+use super::binary::trellis;
 
 /// Objects that fill more than one segment of `trellis dev`.
 const OBJECTS: usize = 160;
@@ -33,7 +33,7 @@ fn body(number: usize) -> Bytes {
 }
 
 impl Fixture {
-    /// `trellis dev` with so many nodes and objects.
+    /// Starts `trellis dev` with this number of nodes, and stores this number of objects.
     async fn start(nodes: u16, objects: usize) -> Self {
         let home = tempfile::tempdir().unwrap();
         let launch = Launch {
@@ -42,7 +42,7 @@ impl Fixture {
             nodes,
             shape: Shape::Dev,
             trace: None,
-            fittings: Fittings::default(),
+            harness: Harness::default(),
         };
         let cluster = Cluster::start(&launch).await.unwrap();
         let mut session = Session::new(0, cluster.target(), &Arc::new(Recorder::start()));

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::namespace::{in_a_namespace, must};
-use super::program::trellis;
+use super::binary::trellis;
+use super::namespace::{in_a_namespace, run_checked};
 
 const POLLS_MAX: u32 = 600;
 const POLL: Duration = Duration::from_millis(200);
@@ -25,7 +25,7 @@ impl Node {
         let port = trellis_node::testing::ports::reserve(2).unwrap();
         let (s3, directory) = (format!("127.0.0.1:{port}"), disk.join("cluster"));
         let generate = ["config", "generate", "--nodes", "1", "--s3", &s3, "--folder"];
-        must(trellis().to_str().unwrap(), &generate, &directory);
+        run_checked(trellis().to_str().unwrap(), &generate, &directory);
         let config = directory.join("node-1.toml");
         let mut file = File::options().append(true).open(&config).unwrap();
         let storage = "\n[storage]\nmin_free_bytes = 33_554_432\nsegment_bytes = 4_194_304\n";
@@ -66,7 +66,7 @@ struct Frozen<'a>(&'a Path);
 
 impl Drop for Frozen<'_> {
     fn drop(&mut self) {
-        must("fsfreeze", &["--unfreeze"], self.0);
+        run_checked("fsfreeze", &["--unfreeze"], self.0);
     }
 }
 
@@ -84,7 +84,7 @@ fn assert_names_the_disk(status: &Value, kind: &str) {
 #[test]
 fn full_disk_is_reported_before_a_write() {
     in_a_namespace("disk_health::full_disk_is_reported_before_a_write", |disk| {
-        must("mount", &["-t", "tmpfs", "-o", "size=96m", "tmpfs"], disk);
+        run_checked("mount", &["-t", "tmpfs", "-o", "size=96m", "tmpfs"], disk);
         let node = Node::start(disk);
         let mut filler = File::create(disk.join("filler")).unwrap();
         while filler.write_all(&[1; 64 << 10]).is_ok() {}
@@ -111,7 +111,7 @@ fn frozen_disk_is_named() {
             return;
         }
         let node = Node::start(&disk);
-        must("fsfreeze", &["--freeze"], &disk);
+        run_checked("fsfreeze", &["--freeze"], &disk);
         let frozen = Frozen(&disk);
         assert_names_the_disk(&node.wait_for("unavailable"), "disk-stalled");
         drop(frozen);

@@ -1,6 +1,7 @@
-//! Data folders of every format that was ever used open, whole: `formats/` has one of each, with the same objects.
+//! Data directories of every format that was ever used open with all their data. `tests/formats` has one of each, with
+//! the same objects.
 //!
-//! `docs/development/format-changes.md` names the commit that wrote each, and says how to make the next one.
+//! `docs/development/format-changes.md` names the commit that wrote each, and explains how to create the next one.
 
 use std::path::Path;
 use std::process::Command;
@@ -8,11 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::{Method, StatusCode};
-use trellis_verification::cluster::{Cluster, Fittings, Launch, Shape};
+use trellis_verification::cluster::{Cluster, Harness, Launch, Shape};
 use trellis_verification::history::{Condition, Outcome};
 use trellis_verification::s3client::{Connection, Endpoint, Recorder, Request, Session, Target};
 
-use super::program::trellis;
+use super::binary::trellis;
 
 const FORMATS: [&str; 9] = [
     "format-3",
@@ -25,7 +26,7 @@ const FORMATS: [&str; 9] = [
     "format-10",
     "format-11",
 ];
-/// What is in the bucket `kept`, and how long it is. `parts` was uploaded in two parts; `gone` was deleted. From
+/// The keys and sizes of the objects in the bucket `kept`. `parts` was uploaded in two parts; `deleted` was deleted. From
 /// format 5 on `small` is encrypted, and in formats 6 to 9 it has an annotation. In format 7 `empty` is encrypted too.
 const OBJECTS: [(&str, usize); 4] = [
     ("small", 5),
@@ -36,7 +37,7 @@ const OBJECTS: [(&str, usize); 4] = [
 /// Only in format 7: an encrypted multipart object with two chunks.
 const AUTHENTICATED: (&str, usize) = ("encrypted-part", 66_000);
 
-/// In format 8, the bucket has versioning. `small` and `gone` have a noncurrent null version, that of `gone` is under a
+/// In format 8, the bucket has versioning. `small` and `deleted` have a noncurrent null version, that of `deleted` is under a
 /// legal hold, and `blocks` is retained until 2100.
 async fn assert_versions_and_locks(target: &Target) {
     let mut connection = Connection::new(target.endpoints[0].clone());
@@ -76,7 +77,7 @@ async fn assert_items(target: &Target, folder: &Path) {
     }
 }
 
-/// In format 10, the bucket has three shards, which start at the empty key, at `gone` and at `small`.
+/// In format 10, the bucket has three shards, which start at the empty key, at `deleted` and at `small`.
 async fn assert_listing_spans_shards(session: &mut Session) {
     let pages = session.list("").await;
     let [Outcome::Page { entries, until: None }] = &pages[..] else {
@@ -103,7 +104,7 @@ async fn assert_content_addressing(target: &Target) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn folders_of_all_formats_open_whole_and_go_on() {
+async fn data_directories_of_all_formats_open_intact_and_survive_a_crash() {
     let program = trellis();
     for format in FORMATS {
         let home = tempfile::tempdir().unwrap();
@@ -121,7 +122,7 @@ async fn folders_of_all_formats_open_whole_and_go_on() {
             nodes: if format == "format-10" { 4 } else { 1 },
             shape: Shape::Dev,
             trace: None,
-            fittings: Fittings::default(),
+            harness: Harness::default(),
         };
         let mut cluster = Cluster::start(&launch).await.unwrap();
         let mut session = Session::new(0, cluster.target(), &Arc::new(Recorder::start()));

@@ -1,6 +1,4 @@
-//! One node on a disk that fills up: a tmpfs of its own, in a mount namespace that goes with the test.
-//!
-//! Uses the program that the environment variable `TRELLIS` names, else builds the one of this workspace.
+//! One node on a disk that fills up. The disk is a tmpfs in a private mount namespace.
 
 use std::fs::{File, OpenOptions};
 use std::io::Write;
@@ -10,15 +8,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use trellis_verification::cluster::{Cluster, Fittings, Launch, Shape};
+use trellis_verification::cluster::{Cluster, Harness, Launch, Shape};
 use trellis_verification::history::{Condition, Outcome};
 use trellis_verification::s3client::{Recorder, Session};
 
-use super::namespace::{in_a_namespace, must};
-use super::program::trellis;
+use super::binary::trellis;
+use super::namespace::{in_a_namespace, run_checked};
 
 const DISK_BYTES: &str = "size=128m";
-/// Small enough to be met soon.
+/// Limits that the test reaches quickly.
 const STORAGE: &str = "
 [storage]
 min_free_bytes = 50_331_648
@@ -29,38 +27,35 @@ waste_bytes = 4_194_304
 const REFUSED: &str = "503 ServiceUnavailable";
 const SMALL_BYTES: usize = 48 << 10;
 const LARGE_BYTES: usize = 300 << 10;
-/// Bounds for loops that should end long before.
+/// Bounds for loops that should finish much earlier.
 const OBJECTS_MAX: usize = 5_000;
 const TRIES_MAX: u32 = 300;
 const PAUSE: Duration = Duration::from_millis(100);
 
 #[test]
-fn a_disk_that_fills_up_costs_nothing_that_was_acknowledged() {
-    in_a_namespace(
-        "full_disk::a_disk_that_fills_up_costs_nothing_that_was_acknowledged",
-        inside,
-    );
+fn full_disk_loses_no_acknowledged_write() {
+    in_a_namespace("full_disk::full_disk_loses_no_acknowledged_write", inside);
 }
 
 fn inside(folder: &Path) {
-    must("mount", &["-t", "tmpfs", "-o", DISK_BYTES, "tmpfs"], folder);
+    run_checked("mount", &["-t", "tmpfs", "-o", DISK_BYTES, "tmpfs"], folder);
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     runtime.unwrap().block_on(fill_up(folder));
 }
 
-/// A node on the disk, a client, and what it was promised.
-struct Scene {
+/// A node on the disk, a client, and the acknowledged state.
+struct Fixture {
     launch: Launch,
     cluster: Cluster,
     session: Session,
-    /// The objects whose writing was acknowledged, but for those whose deletion was.
-    held: Vec<(String, Bytes)>,
-    /// Those whose deletion was.
-    gone: Vec<String>,
+    /// The objects whose write, but not whose delete, was acknowledged.
+    stored: Vec<(String, Bytes)>,
+    /// The keys whose delete was acknowledged.
+    deleted: Vec<String>,
     numbers: usize,
 }
 
-impl Scene {
+impl Fixture {
     async fn start(folder: &Path) -> Self {
         let launch = Launch {
             binary: trellis(),
@@ -68,7 +63,7 @@ impl Scene {
             nodes: 1,
             shape: Shape::Servers,
             trace: None,
-            fittings: Fittings::default(),
+            harness: Harness::default(),
         };
         let port = trellis_node::testing::ports::reserve(2).unwrap();
         let mut generate = Command::new(&launch.binary);
@@ -90,17 +85,17 @@ impl Scene {
         let cluster = Cluster::start(&launch).await.unwrap();
         let mut session = Session::new(0, cluster.target(), &Arc::new(Recorder::start()));
         session.create_bucket().await.unwrap();
-        Scene {
+        Fixture {
             launch,
             cluster,
             session,
-            held: Vec::new(),
-            gone: Vec::new(),
+            stored: Vec::new(),
+            deleted: Vec::new(),
             numbers: 0,
         }
     }
 
-    /// Writes one more object, of bytes that are nowhere else.
+    /// Writes a new object with random content.
     async fn put(&mut self, bytes: usize) -> Outcome {
         self.numbers += 1;
         let (key, mut body) = (format!("object-{:05}", self.numbers), vec![0; bytes]);
@@ -108,12 +103,12 @@ impl Scene {
         let body = Bytes::from(body);
         let outcome = self.session.put(&key, body.clone(), Condition::Always).await;
         if outcome == Outcome::Done {
-            self.held.push((key, body));
+            self.stored.push((key, body));
         }
         outcome
     }
 
-    /// Writes until that is refused.
+    /// Writes objects until a write is rejected, and returns the error.
     async fn fill(&mut self, bytes: usize) -> String {
         for _ in 0..OBJECTS_MAX {
             let outcome = self.put(bytes).await;
@@ -126,22 +121,22 @@ impl Scene {
     }
 
     async fn delete_some(&mut self, count: usize) {
-        for (key, _) in self.held.drain(..count) {
+        for (key, _) in self.stored.drain(..count) {
             assert_eq!(
                 self.session.delete(&key, Condition::Always).await,
                 Outcome::Done,
                 "{key}"
             );
-            self.gone.push(key);
+            self.deleted.push(key);
         }
     }
 
     async fn check(&mut self) {
-        for (key, body) in &self.held {
+        for (key, body) in &self.stored {
             let (_, found) = self.session.get(key, Condition::Always).await;
             assert_eq!(found.as_ref(), Some(body), "{key}");
         }
-        for key in &self.gone {
+        for key in &self.deleted {
             assert_eq!(
                 self.session.get(key, Condition::Always).await.0,
                 Outcome::NotFound,
@@ -150,7 +145,7 @@ impl Scene {
         }
     }
 
-    /// What the node says that it takes.
+    /// The kinds of writes that the node accepts, according to its status.
     fn taking(&self) -> String {
         let mut status = Command::new(&self.launch.binary);
         status
@@ -161,14 +156,14 @@ impl Scene {
         status["storage"]["taking"].as_str().unwrap().to_owned()
     }
 
-    async fn until_writes_go_on(&mut self) {
+    async fn wait_until_writable(&mut self) {
         for _ in 0..TRIES_MAX {
             if self.put(SMALL_BYTES).await == Outcome::Done {
                 return;
             }
             tokio::time::sleep(PAUSE).await;
         }
-        panic!("writes do not go on");
+        panic!("writes do not resume");
     }
 
     async fn kill_and_start(&mut self) {
@@ -190,8 +185,8 @@ impl Scene {
     }
 }
 
-/// Takes a disk, but for `left` bytes, and returns what must be removed to give it back.
-fn take_disk(folder: &Path, left: u64) -> PathBuf {
+/// Fills a disk until `left` bytes remain, and returns the file that occupies it.
+fn fill_disk(folder: &Path, left: u64) -> PathBuf {
     let path = folder.join("hog");
     let mut hog = File::create(&path).unwrap();
     while hog.write_all(&[1; 64 << 10]).is_ok() {}
@@ -201,49 +196,49 @@ fn take_disk(folder: &Path, left: u64) -> PathBuf {
 }
 
 async fn fill_up(folder: &Path) {
-    let mut scene = Scene::start(folder).await;
+    let mut fixture = Fixture::start(folder).await;
 
-    // Out of room for new data, with and without blocks: all the rest goes on.
-    scene.put(LARGE_BYTES).await;
-    let why = scene.fill(SMALL_BYTES).await;
+    // Without space for new data, inline or in blocks, reads, deletes and restarts still work.
+    fixture.put(LARGE_BYTES).await;
+    let why = fixture.fill(SMALL_BYTES).await;
     assert_eq!(why, REFUSED);
-    assert_ne!(scene.put(LARGE_BYTES).await, Outcome::Done);
-    assert_eq!(scene.taking(), "upkeep");
-    scene.check().await;
-    scene.delete_some(20).await;
-    scene.kill_and_start().await;
-    scene.check().await;
+    assert_ne!(fixture.put(LARGE_BYTES).await, Outcome::Done);
+    assert_eq!(fixture.taking(), "upkeep");
+    fixture.check().await;
+    fixture.delete_some(20).await;
+    fixture.kill_and_start().await;
+    fixture.check().await;
 
-    // Deletes make room.
-    let most = scene.held.len() * 3 / 4;
-    scene.delete_some(most).await;
-    scene.until_writes_go_on().await;
-    scene.check().await;
+    // Deletes free up space.
+    let most = fixture.stored.len() * 3 / 4;
+    fixture.delete_some(most).await;
+    fixture.wait_until_writable().await;
+    fixture.check().await;
 
-    // Somebody else takes the disk to the last byte in the middle of writes, and gives it back.
+    // Another process fills the disk completely during writes, and later releases the space.
     let hogged = folder.to_owned();
-    let hogging = tokio::task::spawn_blocking(move || take_disk(&hogged, 0));
-    assert_eq!(scene.fill(SMALL_BYTES).await, REFUSED);
+    let hogging = tokio::task::spawn_blocking(move || fill_disk(&hogged, 0));
+    assert_eq!(fixture.fill(SMALL_BYTES).await, REFUSED);
     let hog = hogging.await.unwrap();
-    assert_ne!(scene.put(LARGE_BYTES).await, Outcome::Done);
-    assert_eq!(scene.taking(), "nothing");
-    scene.check().await;
+    assert_ne!(fixture.put(LARGE_BYTES).await, Outcome::Done);
+    assert_eq!(fixture.taking(), "nothing");
+    fixture.check().await;
     std::fs::remove_file(hog).unwrap();
-    scene.until_writes_go_on().await;
-    assert_eq!(scene.taking(), "everything");
+    fixture.wait_until_writable().await;
+    assert_eq!(fixture.taking(), "everything");
 
-    // A start on a disk with little room; then the last byte is taken by the node itself, which keeps no reserve.
-    scene.cluster.kill(0).await.unwrap();
-    scene.reconfigure("min_free_bytes = 50_331_648", "min_free_bytes = 0");
-    let hog = take_disk(folder, 12 << 20);
-    scene.start_again().await;
-    scene.check().await;
-    assert_eq!(scene.fill(SMALL_BYTES).await, REFUSED);
-    let held = scene.held.len();
+    // The node starts on a nearly full disk without a reserve, and then fills it completely itself.
+    fixture.cluster.kill(0).await.unwrap();
+    fixture.reconfigure("min_free_bytes = 50_331_648", "min_free_bytes = 0");
+    let hog = fill_disk(folder, 12 << 20);
+    fixture.start_again().await;
+    fixture.check().await;
+    assert_eq!(fixture.fill(SMALL_BYTES).await, REFUSED);
+    let stored = fixture.stored.len();
     std::fs::remove_file(hog).unwrap();
-    scene.until_writes_go_on().await;
-    assert!(scene.held.len() > held);
-    scene.check().await;
-    scene.kill_and_start().await;
-    scene.check().await;
+    fixture.wait_until_writable().await;
+    assert!(fixture.stored.len() > stored);
+    fixture.check().await;
+    fixture.kill_and_start().await;
+    fixture.check().await;
 }

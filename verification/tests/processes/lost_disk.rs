@@ -1,6 +1,5 @@
-//! Three nodes, one of them with two disks for blocks, one of which goes away: at a start, while the node runs, and for good.
-//! The disks are folders that are mounted where the node looks for them, in a mount namespace that goes with the test. Then
-//! somebody lays hands on the blocks of another node.
+//! Three nodes, of which one has two block disks and loses one: at a start, while it runs, and permanently. The disks
+//! are bind mounts in a private mount namespace. Finally, the block files of another node are corrupted and deleted.
 
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
@@ -12,38 +11,38 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde_json::Value;
-use trellis_verification::cluster::{Cluster, Fittings, Launch, Shape};
+use trellis_verification::cluster::{Cluster, Harness, Launch, Shape};
 use trellis_verification::history::{Condition, Outcome};
 use trellis_verification::s3client::{Recorder, Session, Target};
 
-use super::namespace::{in_a_namespace, must};
-use super::program::trellis;
+use super::binary::trellis;
+use super::namespace::{in_a_namespace, run_checked};
 
-/// Each of one block.
+/// Each object has one block.
 const OBJECTS: usize = 24;
 const OBJECT_BYTES: usize = 1 << 20;
-/// Hexadecimal digits of a block's name.
+/// The number of hexadecimal digits in a block's hash.
 const NAME_DIGITS: usize = 64;
 const TRIES_MAX: u32 = 900;
 const PAUSE: Duration = Duration::from_millis(100);
 
 #[test]
-fn a_disk_that_goes_away_costs_no_object() {
-    in_a_namespace("lost_disk::a_disk_that_goes_away_costs_no_object", |folder| {
+fn lost_disk_loses_no_object() {
+    in_a_namespace("lost_disk::lost_disk_loses_no_object", |folder| {
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
         runtime.unwrap().block_on(lose(folder));
     });
 }
 
 /// The cluster, whose first node has the two disks, and a client of all nodes.
-struct Scene {
+struct Fixture {
     folder: PathBuf,
     launch: Launch,
     cluster: Cluster,
     session: Session,
 }
 
-impl Scene {
+impl Fixture {
     async fn start(folder: &Path) -> Self {
         let launch = Launch {
             binary: trellis(),
@@ -51,7 +50,7 @@ impl Scene {
             nodes: 3,
             shape: Shape::Servers,
             trace: None,
-            fittings: Fittings::default(),
+            harness: Harness::default(),
         };
         let s3 = format!("127.0.0.1:{}", trellis_node::testing::ports::reserve(6).unwrap());
         let mut generate = Command::new(&launch.binary);
@@ -72,7 +71,7 @@ impl Scene {
         let cluster = Cluster::start(&launch).await.unwrap();
         let mut session = Session::new(0, cluster.target(), &Arc::new(Recorder::start()));
         session.create_bucket().await.unwrap();
-        Scene {
+        Fixture {
             folder: folder.to_owned(),
             launch,
             cluster,
@@ -91,7 +90,7 @@ impl Scene {
         check_all(&mut self.session, names).await;
     }
 
-    /// A client of one node alone, by its number from 0.
+    /// A client that uses only one node, given by its zero-based index.
     fn client_of(&self, node: usize) -> Session {
         let all = self.cluster.target();
         let one = Target {
@@ -101,7 +100,7 @@ impl Scene {
         Session::new(1, &one, &Arc::new(Recorder::start()))
     }
 
-    /// Runs a command about the node with the disks.
+    /// Runs a command against the node with the two disks.
     fn run(&self, arguments: &[&str]) -> Output {
         self.run_at("node-1", arguments)
     }
@@ -128,7 +127,7 @@ impl Scene {
         panic!("{what}: {:#}", self.status());
     }
 
-    /// Blocks on a disk, wherever it is mounted: all of them compressed.
+    /// The number of blocks on a disk, whether or not it is mounted. All must be compressed.
     fn blocks_on(&self, disk: &str) -> usize {
         let names = walk(&self.folder.join("disks").join(disk));
         assert!(names.iter().all(|name| name.len() != NAME_DIGITS), "{names:?}");
@@ -138,7 +137,7 @@ impl Scene {
 
     async fn until_everything_is_copied(&self, blocks: usize) {
         let is_full = |status: &Value| status["copies"]["state"] == "full";
-        self.until("every copy is there", |status| {
+        self.until("all replicas are in sync", |status| {
             is_full(status) && self.blocks_on("a") + self.blocks_on("b") >= blocks
         })
         .await;
@@ -147,11 +146,11 @@ impl Scene {
 
 fn mount(folder: &Path, disk: &str) {
     let from = folder.join("disks").join(disk);
-    must("mount", &["--bind", from.to_str().unwrap()], &folder.join(disk));
+    run_checked("mount", &["--bind", from.to_str().unwrap()], &folder.join(disk));
 }
 
 fn unmount(folder: &Path, disk: &str) {
-    must("umount", &["-l"], &folder.join(disk));
+    run_checked("umount", &["-l"], &folder.join(disk));
 }
 
 async fn check_all(session: &mut Session, names: &str) {
@@ -171,7 +170,7 @@ fn object(names: &str, number: usize) -> (String, Bytes) {
 
 fn files(folder: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
-    // Files come and go meanwhile.
+    // Files are created and deleted concurrently.
     for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
         match entry.file_type() {
             Ok(kind) if kind.is_dir() => found.extend(files(&entry.path())),
@@ -186,7 +185,7 @@ fn walk(folder: &Path) -> Vec<String> {
     files(folder).into_iter().filter_map(name).collect()
 }
 
-/// The files of blocks in a folder, but for those that were put aside, and what is in them.
+/// The paths and contents of the block files in a directory, excluding quarantined ones.
 fn blocks_in(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let is_whole = |file: &PathBuf| file.extension().is_none_or(|form| form == "zst");
     let is_block = |file: &PathBuf| is_whole(file) && file.file_stem().is_some_and(|name| name.len() == NAME_DIGITS);
@@ -199,59 +198,59 @@ fn state_of_a(status: &Value) -> &Value {
 }
 
 async fn lose(folder: &Path) {
-    let mut scene = Scene::start(folder).await;
-    scene.put_all("first").await;
-    scene.until_everything_is_copied(OBJECTS).await;
-    let on_a = scene.blocks_on("a");
+    let mut fixture = Fixture::start(folder).await;
+    fixture.put_all("first").await;
+    fixture.until_everything_is_copied(OBJECTS).await;
+    let on_a = fixture.blocks_on("a");
     assert!(on_a > 0 && on_a < OBJECTS, "{on_a}");
 
-    // Away at a start.
-    scene.cluster.kill(0).await.unwrap();
+    // The disk is missing at a start.
+    fixture.cluster.kill(0).await.unwrap();
     unmount(folder, "a");
-    let refused = scene.run(&["server"]);
+    let refused = fixture.run(&["server"]);
     let error = String::from_utf8(refused.stderr).unwrap();
     assert!(!refused.status.success() && error.contains("not mounted"), "{error}");
     assert_eq!(walk(&folder.join("a")), [""; 0]);
     mount(folder, "a");
-    scene.cluster.start_again(0).unwrap();
-    scene.cluster.wait_until_ready(0).await.unwrap();
-    scene.check_all("first").await;
+    fixture.cluster.start_again(0).unwrap();
+    fixture.cluster.wait_until_ready(0).await.unwrap();
+    fixture.check_all("first").await;
 
-    // Away while it runs: others serve what was on it, and it is copied to the other disk.
+    // The disk disappears while the node runs. Other nodes serve its blocks, which are copied to the other disk.
     unmount(folder, "a");
-    scene
+    fixture
         .until("the node notices", |status| state_of_a(status) == "away")
         .await;
-    let shown = String::from_utf8(scene.run(&["status"]).stdout).unwrap();
+    let shown = String::from_utf8(fixture.run(&["status"]).stdout).unwrap();
     assert!(shown.contains("MISSING"), "{shown}");
-    scene.check_all("first").await;
-    scene.put_all("second").await;
-    scene.until_everything_is_copied(on_a + 2 * OBJECTS).await;
-    assert_eq!((scene.blocks_on("a"), scene.blocks_on("b")), (on_a, 2 * OBJECTS));
+    fixture.check_all("first").await;
+    fixture.put_all("second").await;
+    fixture.until_everything_is_copied(on_a + 2 * OBJECTS).await;
+    assert_eq!((fixture.blocks_on("a"), fixture.blocks_on("b")), (on_a, 2 * OBJECTS));
     assert_eq!(
         walk(&folder.join("a")),
         [""; 0],
         "nothing was written below the mount point"
     );
 
-    // Back: one copy of each is enough.
+    // The disk returns, and the duplicate blocks are removed.
     mount(folder, "a");
-    scene
+    fixture
         .until("the disk is used again", |status| state_of_a(status) == "in-use")
         .await;
-    assert!(scene.run(&["repair", "scrub"]).status.success());
-    scene
-        .until("blocks lie where they belong", |_| {
-            scene.blocks_on("a") > on_a && scene.blocks_on("a") + scene.blocks_on("b") == 2 * OBJECTS
+    assert!(fixture.run(&["repair", "scrub"]).status.success());
+    fixture
+        .until("blocks are on their assigned disks", |_| {
+            fixture.blocks_on("a") > on_a && fixture.blocks_on("a") + fixture.blocks_on("b") == 2 * OBJECTS
         })
         .await;
-    scene.check_all("second").await;
+    fixture.check_all("second").await;
 
-    // Lost for good, and replaced by an empty one.
-    scene.cluster.kill(0).await.unwrap();
+    // The disk is lost permanently, and replaced by an empty one.
+    fixture.cluster.kill(0).await.unwrap();
     unmount(folder, "a");
     let lost = folder.join("a");
-    let replaced = scene.run(&["repair", "replace-folder", lost.to_str().unwrap()]);
+    let replaced = fixture.run(&["repair", "replace-folder", lost.to_str().unwrap()]);
     assert!(
         replaced.status.success(),
         "{}",
@@ -260,40 +259,40 @@ async fn lose(folder: &Path) {
     fs::rename(folder.join("disks/a"), folder.join("disks/lost")).unwrap();
     fs::create_dir(folder.join("disks/a")).unwrap();
     mount(folder, "a");
-    scene.cluster.start_again(0).unwrap();
-    scene.cluster.wait_until_ready(0).await.unwrap();
-    scene.check_all("first").await;
-    scene.until_everything_is_copied(2 * OBJECTS).await;
-    assert!(scene.blocks_on("a") > 0);
-    scene.check_all("second").await;
-    tamper(&mut scene).await;
+    fixture.cluster.start_again(0).unwrap();
+    fixture.cluster.wait_until_ready(0).await.unwrap();
+    fixture.check_all("first").await;
+    fixture.until_everything_is_copied(2 * OBJECTS).await;
+    assert!(fixture.blocks_on("a") > 0);
+    fixture.check_all("second").await;
+    tamper(&mut fixture).await;
 }
 
-/// What lies in a node's block files is changed by hand, while it runs.
-async fn tamper(scene: &mut Scene) {
-    let folder = scene.launch.folder.join("node-2").join("blocks");
-    let held = blocks_in(&folder);
-    assert_eq!(held.len(), 2 * OBJECTS);
-    let mut files = held.iter();
-    let ((deleted, _), (rotten, data)) = (files.next().unwrap(), files.next().unwrap());
+/// Corrupts and deletes block files of a running node.
+async fn tamper(fixture: &mut Fixture) {
+    let folder = fixture.launch.folder.join("node-2").join("blocks");
+    let stored = blocks_in(&folder);
+    assert_eq!(stored.len(), 2 * OBJECTS);
+    let mut files = stored.iter();
+    let ((deleted, _), (corrupt, data)) = (files.next().unwrap(), files.next().unwrap());
     let mut data = data.clone();
     *data.last_mut().unwrap() ^= 1;
     fs::remove_file(deleted).unwrap();
-    fs::write(rotten, data).unwrap();
-    let mut session = scene.client_of(1);
+    fs::write(corrupt, data).unwrap();
+    let mut session = fixture.client_of(1);
     check_all(&mut session, "first").await;
     check_all(&mut session, "second").await;
-    assert!(scene.run_at("node-2", &["repair", "scrub"]).status.success());
+    assert!(fixture.run_at("node-2", &["repair", "scrub"]).status.success());
     let is_full = |status: &Value| status["copies"]["state"] == "full";
-    let are_back = |status: &Value| is_full(status) && blocks_in(&folder) == held;
-    scene.until("both are copied again", are_back).await;
-    let shown = String::from_utf8(scene.run(&["status"]).stdout).unwrap();
+    let are_back = |status: &Value| is_full(status) && blocks_in(&folder) == stored;
+    fixture.until("both are copied again", are_back).await;
+    let shown = String::from_utf8(fixture.run(&["status"]).stdout).unwrap();
     assert!(shown.contains("1 corrupt blocks found"), "{shown}");
 
-    // All of them: that shows by itself, and nobody has to do anything.
+    // The loss of all blocks is detected and repaired automatically.
     fs::remove_dir_all(&folder).unwrap();
-    scene.until("it shows", |status| !is_full(status)).await;
+    fixture.until("the loss is detected", |status| !is_full(status)).await;
     check_all(&mut session, "first").await;
-    scene.until("all are copied again", are_back).await;
-    scene.check_all("second").await;
+    fixture.until("all are copied again", are_back).await;
+    fixture.check_all("second").await;
 }

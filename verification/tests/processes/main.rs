@@ -1,15 +1,15 @@
-//! Real processes of the program, each test with its own: on disks that fill up or go away, with folders of older formats, and
-//! under clients that know what they may be told.
+//! Tests with real `trellis` processes: full and lost disks, damaged logs, older formats and a third-party client. Also
+//! tests of the workloads against a deliberately faulty store.
 
-#![expect(clippy::unwrap_used, reason = "helpers of tests fail like tests")]
+#![expect(clippy::unwrap_used, reason = "test helpers fail like tests")]
 
+mod binary;
 mod damaged_log;
 mod disk_health;
+mod faulty_store;
 mod formats;
 mod full_disk;
-mod liar;
 mod lost_disk;
 mod namespace;
 mod object_store;
-mod program;
 mod workloads;

@@ -1,36 +1,36 @@
-//! A mount namespace of its own for a test, which goes with it.
+//! Runs a test in a private mount namespace, which disappears when the test exits.
 
 use std::path::Path;
 use std::process::Command;
 
 use trellis_verification::cluster::namespace;
 
-use super::program::trellis;
+use super::binary::trellis;
 
-/// Says to a test that it runs in a namespace of its own, and which folder is for it.
-const INSIDE: &str = "TRELLIS_NAMESPACE_FOLDER";
+/// Set to the test's directory in the process that runs inside the namespace.
+const IN_NAMESPACE: &str = "TRELLIS_NAMESPACE_FOLDER";
 
-/// Runs the test `name` in a namespace, and there `inside` with an empty folder. Where nobody may make one, the test says
-/// that it was skipped.
-#[expect(clippy::print_stderr, reason = "a test that was skipped has to say so")]
+/// Re-runs the test `name` in a namespace, where it calls `inside` with an empty directory. If no namespace can be
+/// created, it prints that the test was skipped.
+#[expect(clippy::print_stderr, reason = "a skipped test must report that")]
 pub(crate) fn in_a_namespace(name: &str, inside: impl FnOnce(&Path)) {
-    if let Some(folder) = std::env::var_os(INSIDE) {
+    if let Some(folder) = std::env::var_os(IN_NAMESPACE) {
         return inside(Path::new(&folder));
     }
-    let Some(way) = namespace() else {
+    let Some(flags) = namespace() else {
         eprintln!("SKIPPED: neither root nor a user namespace can mount anything here, so there is no disk to try");
         return;
     };
     let folder = tempfile::tempdir().unwrap();
     let mut again = Command::new("unshare");
-    again.args(way).arg(std::env::current_exe().unwrap());
+    again.args(flags).arg(std::env::current_exe().unwrap());
     again.args(["--exact", name, "--nocapture"]);
-    again.env(INSIDE, folder.path()).env("TRELLIS", trellis());
+    again.env(IN_NAMESPACE, folder.path()).env("TRELLIS", trellis());
     assert!(again.status().unwrap().success());
 }
 
-/// Runs a command of the system that must work.
-pub(crate) fn must(command: &str, arguments: &[&str], path: &Path) {
+/// Runs a system command, and asserts that it succeeds.
+pub(crate) fn run_checked(command: &str, arguments: &[&str], path: &Path) {
     let status = Command::new(command).args(arguments).arg(path).status();
     assert!(status.unwrap().success(), "{command} {arguments:?} {}", path.display());
 }

@@ -1,24 +1,24 @@
-//! The suite that the crate `object_store` holds every S3 store against, against three nodes of ours: a client in the
-//! language of this project, beside those of `verification/clients`. It retries and hides, so it writes no histories.
+//! Runs the S3 integration suite of the `object_store` crate against three nodes. This adds a Rust client to those in
+//! `verification/clients`. The client retries transparently, so no history is recorded.
 
 use std::sync::Arc;
 
 use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum, S3ConditionalPut};
 use object_store::path::Path;
 use object_store::{Error, ObjectStoreExt, PutPayload, integration};
-use trellis_verification::cluster::{Cluster, Fittings, Launch, Shape};
+use trellis_verification::cluster::{Cluster, Harness, Launch, Shape};
 use trellis_verification::s3client::{Recorder, Session};
 
-use super::program::trellis;
+use super::binary::trellis;
 
-struct Scene {
+struct Fixture {
     cluster: Cluster,
     _folder: tempfile::TempDir,
 }
 
-impl Scene {
+impl Fixture {
     async fn start() -> Self {
-        // The HTTP client wants to know whose cryptography it would use for TLS; another test may have said so.
+        // The HTTP client needs a TLS cryptography provider. Another test may have installed it already.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let folder = tempfile::tempdir().unwrap();
         let launch = Launch {
@@ -27,12 +27,12 @@ impl Scene {
             nodes: 3,
             shape: Shape::Dev,
             trace: None,
-            fittings: Fittings::default(),
+            harness: Harness::default(),
         };
         let cluster = Cluster::start(&launch).await.unwrap();
         let mut session = Session::new(0, cluster.target(), &Arc::new(Recorder::start()));
         session.create_bucket().await.unwrap();
-        Scene {
+        Fixture {
             cluster,
             _folder: folder,
         }
@@ -52,9 +52,9 @@ impl Scene {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_suite_of_another_client_passes() {
-    let scene = Scene::start().await;
-    let store: AmazonS3 = scene.client().build().unwrap();
+async fn object_store_integration_suite_passes() {
+    let fixture = Fixture::start().await;
+    let store: AmazonS3 = fixture.client().build().unwrap();
     integration::put_get_delete_list(&store).await;
     integration::list_with_offset_exclusivity(&store).await;
     integration::get_opts(&store).await;
@@ -71,20 +71,20 @@ async fn the_suite_of_another_client_passes() {
     integration::list_paginated(&store, &store).await;
     integration::put_opts(&store, true).await;
     for checksum in [Checksum::SHA256, Checksum::CRC64NVME] {
-        let store = scene.client().with_checksum_algorithm(checksum).build().unwrap();
+        let store = fixture.client().with_checksum_algorithm(checksum).build().unwrap();
         integration::put_get_delete_list(&store).await;
     }
-    let store = scene.client().with_unsigned_payload(true).build().unwrap();
+    let store = fixture.client().with_unsigned_payload(true).build().unwrap();
     integration::put_get_delete_list(&store).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_not_there_is_called_so() {
-    let scene = Scene::start().await;
-    let (store, nowhere) = (scene.client().build().unwrap(), Path::from("not/there"));
+async fn missing_objects_and_buckets_return_not_found() {
+    let fixture = Fixture::start().await;
+    let (store, nowhere) = (fixture.client().build().unwrap(), Path::from("not/there"));
     assert!(matches!(store.get(&nowhere).await, Err(Error::NotFound { .. })));
     store.delete(&nowhere).await.unwrap();
-    let store = scene.client().with_bucket_name("not-there").build().unwrap();
+    let store = fixture.client().with_bucket_name("not-there").build().unwrap();
     assert!(matches!(store.get(&nowhere).await, Err(Error::NotFound { .. })));
     let put = store.put(&nowhere, PutPayload::from("body")).await;
     assert!(matches!(put, Err(Error::NotFound { .. })), "{put:?}");

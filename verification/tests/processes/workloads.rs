@@ -1,4 +1,4 @@
-//! The workloads against a small store that tells lies on demand: each lie must be found, and the truth accepted.
+//! Runs the workloads against a store with selectable bugs. They must detect every bug, and accept a correct store.
 
 use std::time::Duration;
 
@@ -8,15 +8,15 @@ use trellis_verification::s3client::attempts::ATTEMPTS_OF_SDKS;
 use trellis_verification::s3client::{Credentials, Endpoint, Target};
 use trellis_verification::workload::{Outcome, buckets, chain, mixed, race};
 
-use super::liar::{Liar, Lie};
+use super::faulty_store::{Bug, FaultyStore};
 
-fn target(liar: &Liar) -> Target {
+fn target(store: &FaultyStore) -> Target {
     let credentials = Credentials {
         access_key_id: "anyone".to_owned(),
         secret_access_key: "anything".to_owned(),
         region: "us-east-1".to_owned(),
     };
-    let endpoint = Endpoint(liar.address.to_string());
+    let endpoint = Endpoint(store.address.to_string());
     Target {
         endpoints: vec![endpoint.clone(), endpoint],
         credentials,
@@ -25,27 +25,27 @@ fn target(liar: &Liar) -> Target {
     }
 }
 
-async fn race(lie: Lie) -> Outcome {
-    let liar = Liar::start(lie).await;
-    race::run(&target(&liar), race::Race { clients: 8, keys: 10 })
+async fn race(bug: Bug) -> Outcome {
+    let store = FaultyStore::start(bug).await;
+    race::run(&target(&store), race::Race { clients: 8, keys: 10 })
         .await
         .unwrap()
 }
 
-async fn chain(lie: Lie) -> Outcome {
-    let liar = Liar::start(lie).await;
+async fn chain(bug: Bug) -> Outcome {
+    let store = FaultyStore::start(bug).await;
     let duration = Duration::from_millis(400);
-    chain::run(&target(&liar), chain::Chain { clients: 4, duration })
+    chain::run(&target(&store), chain::Chain { clients: 4, duration })
         .await
         .unwrap()
 }
 
 const MIXED_DURATION: Duration = Duration::from_millis(600);
 
-async fn mixed(lie: Lie, duration: Duration) -> Outcome {
-    let liar = Liar::start(lie).await;
+async fn mixed(bug: Bug, duration: Duration) -> Outcome {
+    let store = FaultyStore::start(bug).await;
     mixed::run(
-        &target(&liar),
+        &target(&store),
         mixed::Mixed {
             clients: 4,
             keys: 4,
@@ -57,23 +57,23 @@ async fn mixed(lie: Lie, duration: Duration) -> Outcome {
     .unwrap()
 }
 
-async fn buckets(lie: Lie) -> Outcome {
-    let liar = Liar::start(lie).await;
+async fn buckets(bug: Bug) -> Outcome {
+    let store = FaultyStore::start(bug).await;
     let buckets = buckets::Buckets {
         clients: 4,
         duration: Duration::from_millis(2_500),
         seed: 7,
     };
-    buckets::run(&target(&liar), buckets).await.unwrap()
+    buckets::run(&target(&store), buckets).await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_honest_store_is_believed() {
+async fn correct_store_passes_every_workload() {
     for outcome in [
-        race(Lie::None).await,
-        chain(Lie::None).await,
-        mixed(Lie::None, MIXED_DURATION).await,
-        buckets(Lie::None).await,
+        race(Bug::None).await,
+        chain(Bug::None).await,
+        mixed(Bug::None, MIXED_DURATION).await,
+        buckets(Bug::None).await,
     ] {
         assert!(outcome.is_good(), "{outcome}");
         assert!(outcome.history.len() >= 80, "{outcome}");
@@ -81,16 +81,16 @@ async fn an_honest_store_is_believed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn clients_that_ask_another_node_do_not_notice_one_that_hangs_up() {
-    let (liar, rude) = (
-        Liar::start(Lie::None).await,
+async fn retrying_clients_see_no_error_from_a_node_that_disconnects() {
+    let (store, closing) = (
+        FaultyStore::start(Bug::None).await,
         TcpListener::bind("127.0.0.1:0").await.unwrap(),
     );
-    let mut target = target(&liar);
-    target.endpoints[0] = Endpoint(rude.local_addr().unwrap().to_string());
+    let mut target = target(&store);
+    target.endpoints[0] = Endpoint(closing.local_addr().unwrap().to_string());
     target.attempts = ATTEMPTS_OF_SDKS;
     let mut hanging_up = JoinSet::new();
-    hanging_up.spawn(async move { while rude.accept().await.is_ok() {} });
+    hanging_up.spawn(async move { while closing.accept().await.is_ok() {} });
     let race = race::Race { clients: 4, keys: 10 };
     let outcome = race::run(&target, race).await.unwrap();
     assert!(outcome.is_good(), "{outcome}");
@@ -99,54 +99,54 @@ async fn clients_that_ask_another_node_do_not_notice_one_that_hangs_up() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_race_finds_conditions_that_are_ignored() {
-    let outcome = race(Lie::IgnoresIfNoneMatch).await;
+async fn race_workload_detects_ignored_conditions() {
+    let outcome = race(Bug::IgnoresIfNoneMatch).await;
     assert!(
         outcome
-            .faults
+            .violations
             .iter()
-            .any(|fault| fault.contains("were all told that they created it")),
+            .any(|fault| fault.contains("all succeeded in creating it")),
         "{outcome}"
     );
     assert!(outcome.to_string().contains("TwoWinners"), "{outcome}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_chain_finds_conditions_that_are_ignored() {
-    let outcome = chain(Lie::IgnoresIfMatch).await;
+async fn chain_workload_detects_ignored_conditions() {
+    let outcome = chain(Bug::IgnoresIfMatch).await;
     assert!(
-        outcome.faults.iter().any(|fault| fault.contains("are missing")),
+        outcome.violations.iter().any(|fault| fault.contains("are missing")),
         "{outcome}"
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn writes_into_buckets_that_are_gone_are_found() {
-    let outcome = buckets(Lie::TakesWritesIntoBucketsThatAreGone).await;
+async fn writes_to_deleted_buckets_are_detected() {
+    let outcome = buckets(Bug::AcceptsWritesToDeletedBuckets).await;
     assert!(!outcome.summary.contains(" 0 deleted"), "{outcome}");
     assert!(!outcome.is_good(), "{outcome}");
 }
 
-/// Which name a violation gets depends on what else went on; that it is found does not.
+/// The kind of anomaly depends on the concurrent operations, so this checks only that a violation is found.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_mixed_load_finds_every_lie() {
-    let lies = [
-        Lie::ForgetsWrites,
-        Lie::ServesOldReads,
-        Lie::BringsBackDeleted,
-        Lie::HidesFromListings,
-        Lie::SwapsBodies,
-        Lie::IgnoresIfMatch,
-        Lie::WritesWhatItRefuses,
+async fn mixed_workload_detects_every_bug() {
+    let bugs = [
+        Bug::LosesWrites,
+        Bug::ServesOldReads,
+        Bug::ResurrectsDeleted,
+        Bug::HidesFromListings,
+        Bug::SwapsBodies,
+        Bug::IgnoresIfMatch,
+        Bug::AppliesRejectedWrites,
     ];
-    for lie in lies {
+    for bug in bugs {
         // A loaded machine completes too few operations in a short run.
-        let mut outcome = mixed(lie, MIXED_DURATION).await;
+        let mut outcome = mixed(bug, MIXED_DURATION).await;
         for factor in [4, 16, 64] {
             if outcome.is_good() {
-                outcome = mixed(lie, MIXED_DURATION * factor).await;
+                outcome = mixed(bug, MIXED_DURATION * factor).await;
             }
         }
-        assert!(!outcome.is_good(), "{lie:?} was believed: {outcome}");
+        assert!(!outcome.is_good(), "{bug:?} was not detected: {outcome}");
     }
 }

@@ -1,55 +1,56 @@
-//! Whole nodes under seeds: a few runs that must be good, runs that once were not, and bugs that must be noticed.
+//! The ordinary workload on simulated nodes: runs that must pass, regression seeds, and injected bugs that must be
+//! detected.
 
 use std::collections::BTreeSet;
 
 use trellis_verification::history::{Action, Outcome};
-use trellis_verification::simulation::{Ending, Field, Run, Sabotage, Scale, Setup, Tally, run, shrink};
+use trellis_verification::simulation::{Counters, Ending, FaultClass, Run, Sabotage, Scale, Setup, run, shrink};
 
-/// Seeds that are run for every number of nodes.
+/// The number of seeds for each cluster size.
 const SEEDS: u64 = 3;
-/// The same in `.ci/run deep`.
+/// The number of seeds in `.ci/run deep`.
 const DEEP_SEEDS: u64 = 8;
-/// Rare events are looked for in more of them, up to this one.
+/// Further seeds, up to this one, run until all rare events have occurred.
 const SEEDS_MAX: u64 = 80;
-/// What has to happen in some run, or the runs say too little.
+/// The events that the runs must cover.
 const EVENTS: &[&str] = &[
-    "a node crashed under a client's request",
+    "a node crashed during a client's request",
     "all nodes crashed",
     "a link was cut in one direction",
-    "a client hung up",
-    "a condition failed, for something was there",
-    "a condition failed, for nothing was there",
-    "a condition failed, for it was not that object",
+    "a client abandoned a request",
+    "a condition failed because an object existed",
+    "a condition failed because no object existed",
+    "a condition failed because the ETag differed",
     "a conditional write ended in a conflict",
-    "a repeated conditional write was told of its success",
+    "a retried conditional write succeeded",
     "a read wrote back",
     "a row was settled",
-    "an unconditional write met something newer",
-    "a closed gate refused an object",
+    "an unconditional write found a newer stamp",
+    "a closed gate rejected an object",
     "a bucket was deleted",
     "a bucket was not empty",
     "a disk failed to write",
     "a replica's disk was full",
-    "an upload in parts was to be completed",
+    "the completion of an upload was requested",
     "an upload of several parts was completed",
-    "a part took the place of another",
-    "a part was sent and not named",
-    "a wrong completion was refused",
+    "a part replaced another",
+    "an uploaded part was left out of the completion",
+    "an invalid completion was rejected",
     "a copy referred to a block",
     "a layout was elected",
     "a layout lost its election",
-    "an operator ordered repairs",
-    "a layout followed one that was being moved to",
-    "a transition had ended while a node was down",
-    "a node crashed while layouts followed each other",
+    "an operator requested repairs",
+    "a layout was elected during a transition",
+    "a transition had finished while a node was down",
+    "a node crashed during a layout transition",
     "a view was older than a replica's",
-    "the last of several layouts was the only one in the end",
-    "a tombstone was forgotten everywhere",
-    "a tombstone was brought to who had none",
+    "all older layouts were retired",
+    "a tombstone was purged everywhere",
+    "a tombstone was copied to a replica without it",
     "an old promise was settled",
-    "a replica did not know its floor yet",
+    "a replica did not know its purge watermark yet",
 ];
-/// The same for runs in which files are damaged.
+/// The events that runs with damaged files must cover.
 const DECAY_EVENTS: &[&str] = &[
     "a bit was flipped in a log",
     "a sector was overwritten in a log",
@@ -60,7 +61,7 @@ const DECAY_EVENTS: &[&str] = &[
     "a block file was damaged",
     "a node started with corrupt rows",
     "a node did not start on a damaged log",
-    "the last of several layouts was the only one in the end",
+    "all older layouts were retired",
 ];
 /// The events that runs with shards must cover.
 const SHARD_EVENTS: &[&str] = &[
@@ -73,78 +74,85 @@ const SHARD_EVENTS: &[&str] = &[
     "a shard map was older than a replica's fence",
     "versions: all rows and blocks were reclaimed",
 ];
-/// Seeds among which a bug must be noticed.
-const SEEDS_TO_NOTICE_MAX: u64 = 80;
-/// Harm that makes runs longer, and that some bugs do not need to show.
-const UNNEEDED: [Field; 2] = [Field::Clocks, Field::Disks];
+/// The number of seeds within which a bug must be detected.
+const DETECTION_SEEDS_MAX: u64 = 80;
+/// Faults that make runs longer, and that are not needed to expose some bugs.
+const UNNEEDED: [FaultClass; 2] = [FaultClass::Clocks, FaultClass::Disks];
 
 /// Crashes are the only faults, and the clients contend for two keys.
 fn only_crashes() -> Scale {
     Scale {
         keys_max: 2,
-        spared: [Field::Clocks, Field::Disks, Field::Layouts, Field::Links].into(),
+        spared: [
+            FaultClass::Clocks,
+            FaultClass::Disks,
+            FaultClass::Layouts,
+            FaultClass::Links,
+        ]
+        .into(),
         ..Scale::default()
     }
 }
 
-fn honest(seed: u64, nodes: usize) -> Run {
+fn run_without_bug(seed: u64, nodes: usize) -> Run {
     run(Setup::new(seed, nodes))
 }
 
 fn assert_good(run: &Run) {
-    assert!(run.is_good(), "{}\n{}", run.setup, run.faults.join("\n"));
+    assert!(run.is_good(), "{}\n{}", run.setup, run.violations.join("\n"));
 }
 
-/// The collector settled a row above a client's proposal, which was then told of a conflict, with no rival about.
+/// In this seed, the collector settled a row above a client's proposal, which then reported a conflict without any
+/// competing client.
 #[test]
-fn work_in_the_background_gives_way_to_conditional_writes() {
-    assert_good(&honest(183_323_806, 3));
+fn background_work_does_not_conflict_with_conditional_writes() {
+    assert_good(&run_without_bug(183_323_806, 3));
 }
 
 #[test]
-fn seeded_clusters_keep_every_promise_and_heal() {
-    let tally = Tally::default();
+fn clusters_satisfy_their_claims_under_faults_and_recover() {
+    let counters = Counters::default();
     let seeds = std::env::var_os("DEEP_TESTS").map_or(SEEDS, |_| DEEP_SEEDS);
     for seed in 1..=seeds {
         for nodes in [1, 3, 5] {
-            let run = honest(seed, nodes);
+            let run = run_without_bug(seed, nodes);
             assert_good(&run);
-            tally.add_all(&run.tally);
+            counters.add_all(&run.counters);
         }
     }
-    let missing = || EVENTS.iter().find(|event| tally.of(event) == 0);
+    let missing = || EVENTS.iter().find(|event| counters.of(event) == 0);
     for seed in seeds + 1..=SEEDS_MAX {
         if missing().is_none() {
             break;
         }
-        let run = honest(seed, 3);
+        let run = run_without_bug(seed, 3);
         assert_good(&run);
-        tally.add_all(&run.tally);
+        counters.add_all(&run.counters);
     }
-    assert_eq!(missing(), None, "never met\n{tally}");
+    assert_eq!(missing(), None, "an event never occurred\n{counters}");
     let (decided, not) = (
-        tally.of("keys whose history was decided"),
-        tally.of("keys whose history was too entangled"),
+        counters.of("keys whose history was decided"),
+        counters.of("keys whose history was undecided"),
     );
-    assert!(not * 100 <= decided, "the checker gave up on too many keys\n{tally}");
+    assert!(not * 100 <= decided, "the checker gave up on too many keys\n{counters}");
 }
 
 #[test]
 fn damaged_files_of_one_node_lose_nothing_and_full_redundancy_returns() {
-    let tally = Tally::default();
-    let missing = || DECAY_EVENTS.iter().find(|event| tally.of(event) == 0);
+    let counters = Counters::default();
+    let missing = || DECAY_EVENTS.iter().find(|event| counters.of(event) == 0);
     for seed in (1..=SEEDS_MAX).take_while(|seed| *seed <= 6 || missing().is_some()) {
         let run = run(Setup::decay(seed, if seed % 6 == 0 { 5 } else { 3 }));
         assert_good(&run);
-        tally.add_all(&run.tally);
+        counters.add_all(&run.counters);
     }
-    assert_eq!(missing(), None, "never met\n{tally}");
+    assert_eq!(missing(), None, "an event never occurred\n{counters}");
 }
 
 #[test]
 fn thousands_of_keys_are_listed_while_layouts_move_them() {
-    let tally = Tally::default();
-    let is_covered = || tally.of("a listing had another page") > 100 && tally.of("a layout was elected") > 1;
+    let counters = Counters::default();
+    let is_covered = || counters.of("a listing had another page") > 100 && counters.of("a layout was elected") > 1;
     for seed in (1..=SEEDS_MAX).take_while(|seed| *seed <= 5 || !is_covered()) {
         let run = run(Setup::plenty(seed, 3));
         assert_good(&run);
@@ -157,38 +165,42 @@ fn thousands_of_keys_are_listed_while_layouts_move_them() {
             Action::Get { .. } | Action::Delete { .. } | Action::List { .. } => None,
         });
         assert!(written.collect::<BTreeSet<_>>().len() > 500, "{}", run.setup);
-        tally.add_all(&run.tally);
+        counters.add_all(&run.counters);
     }
-    assert!(is_covered(), "{tally}");
+    assert!(is_covered(), "{counters}");
 }
 
 #[test]
 fn shards_are_split_and_merged_under_faults_without_losing_a_write() {
-    let tally = Tally::default();
-    let missing = || SHARD_EVENTS.iter().find(|event| tally.of(event) == 0);
+    let counters = Counters::default();
+    let missing = || SHARD_EVENTS.iter().find(|event| counters.of(event) == 0);
     for seed in (1..=SEEDS_MAX).take_while(|seed| *seed <= 4 || missing().is_some()) {
         let mut setup = Setup::shards(seed, 4);
         (setup.scale.safety_max_s, setup.scale.clients_max) = (8, 4);
         let run = run(setup);
         assert_good(&run);
-        tally.add_all(&run.tally);
+        counters.add_all(&run.counters);
     }
-    assert_eq!(missing(), None, "never met\n{tally}");
+    assert_eq!(missing(), None, "an event never occurred\n{counters}");
 }
 
 #[test]
 fn the_same_seed_gives_the_same_run() {
     for nodes in [1, 3] {
-        let (one, two, other) = (honest(7, nodes), honest(7, nodes), honest(1, nodes));
+        let (one, two, other) = (
+            run_without_bug(7, nodes),
+            run_without_bug(7, nodes),
+            run_without_bug(1, nodes),
+        );
         assert_eq!(one.digest, two.digest);
         assert_eq!(one.history, two.history);
-        assert_eq!(one.harms, two.harms);
+        assert_eq!(one.faults, two.faults);
         assert_ne!(one.digest, other.digest);
     }
 }
 
-fn assert_noticed(sabotage: Sabotage, nodes: usize) {
-    assert_noticed_at(&Scale::default(), sabotage, nodes);
+fn assert_detected(sabotage: Sabotage, nodes: usize) {
+    assert_detected_at(&Scale::default(), sabotage, nodes);
 }
 
 fn without_unneeded_faults() -> Scale {
@@ -198,66 +210,72 @@ fn without_unneeded_faults() -> Scale {
     }
 }
 
-fn assert_noticed_at(scale: &Scale, sabotage: Sabotage, nodes: usize) {
-    assert_noticed_in(sabotage, |seed| Setup {
+fn assert_detected_at(scale: &Scale, sabotage: Sabotage, nodes: usize) {
+    assert_detected_in(sabotage, |seed| Setup {
         scale: scale.clone(),
         ..Setup::new(seed, nodes)
     });
 }
 
-fn assert_noticed_in(sabotage: Sabotage, setup: impl Fn(u64) -> Setup) {
+fn assert_detected_in(sabotage: Sabotage, setup: impl Fn(u64) -> Setup) {
     let bad = |seed| {
         let run = run(Setup {
             sabotage,
             ..setup(seed)
         });
-        // A run that only panics has noticed nothing.
-        assert_eq!(run.ending, Ending::Regular, "{}\n{}", run.setup, run.faults.join("\n"));
+        // A panic does not count as detection.
+        assert_eq!(
+            run.ending,
+            Ending::Regular,
+            "{}\n{}",
+            run.setup,
+            run.violations.join("\n")
+        );
         !run.is_good()
     };
-    assert!((1..=SEEDS_TO_NOTICE_MAX).any(bad), "{sabotage} went unnoticed");
+    assert!((1..=DETECTION_SEEDS_MAX).any(bad), "{sabotage} was not detected");
 }
 
 #[test]
-fn rows_that_are_acknowledged_before_they_are_durable_are_noticed() {
-    assert_noticed_at(&without_unneeded_faults(), Sabotage::EagerWrites, 3);
+fn acknowledgement_before_durability_is_detected() {
+    assert_detected_at(&without_unneeded_faults(), Sabotage::EagerWrites, 3);
 }
 
 #[test]
-fn reads_of_rows_that_are_not_durable_are_noticed() {
-    // Of three nodes, two must show the row and lose it before anybody writes it again, which is rare.
-    assert_noticed_at(&only_crashes(), Sabotage::DirtyReads, 1);
+fn reads_of_non_durable_rows_are_detected() {
+    // With three nodes, two must return the row and lose it before it is written again, which is rare.
+    assert_detected_at(&only_crashes(), Sabotage::DirtyReads, 1);
 }
 
 #[test]
-fn rows_that_are_lost_are_noticed() {
-    assert_noticed_at(&only_crashes(), Sabotage::LostBatches, 1);
+fn lost_rows_are_detected_on_one_node() {
+    assert_detected_at(&only_crashes(), Sabotage::LostBatches, 1);
 }
 
 #[test]
-fn rows_that_are_lost_on_three_nodes_are_noticed() {
+fn lost_rows_are_detected_on_three_nodes() {
     // Other replicas usually hide the loss from clients, but a storm also inspects the disks.
-    assert_noticed_in(Sabotage::LostBatches, |seed| Setup::storm(seed, 3));
+    assert_detected_in(Sabotage::LostBatches, |seed| Setup::storm(seed, 3));
 }
 
 #[test]
-fn rows_as_they_were_before_their_last_change_are_noticed() {
-    assert_noticed(Sabotage::OldCopies, 3);
+fn stale_row_reads_are_detected() {
+    assert_detected(Sabotage::OldCopies, 3);
 }
 
 #[test]
-fn rows_that_a_new_owner_was_not_given_are_noticed() {
-    assert_noticed(Sabotage::EmptyPulls, 3);
+fn empty_pulls_by_a_new_owner_are_detected() {
+    assert_detected(Sabotage::EmptyPulls, 3);
 }
 
 #[test]
-fn tombstones_that_are_forgotten_too_early_are_noticed() {
+fn premature_tombstone_purges_are_detected() {
     // Nothing is purged when clocks are too far apart.
-    assert_noticed_at(&without_unneeded_faults(), Sabotage::FalseReports, 3);
+    assert_detected_at(&without_unneeded_faults(), Sabotage::FalseReports, 3);
 }
 
 #[test]
-fn a_run_that_goes_wrong_is_made_smaller() {
+fn failing_run_is_shrunk() {
     let setup = |seed| Setup {
         sabotage: Sabotage::LostBatches,
         // Every way to reduce the scale costs several runs, so it starts small.
@@ -268,13 +286,13 @@ fn a_run_that_goes_wrong_is_made_smaller() {
         },
         ..Setup::storm(seed, 3)
     };
-    let bad = (1..=SEEDS_TO_NOTICE_MAX)
+    let bad = (1..=DETECTION_SEEDS_MAX)
         .map(|seed| run(setup(seed)))
         .filter(|run| !run.is_good());
     let smaller = bad
         .take(5)
         .find_map(|run| shrink(&run))
-        .expect("a bug like this needs little");
+        .expect("a smaller run also exposes this bug");
     assert!(!smaller.is_good() && smaller.setup.scale != setup(1).scale);
-    assert_eq!(run(smaller.setup.clone()).faults, smaller.faults);
+    assert_eq!(run(smaller.setup.clone()).violations, smaller.violations);
 }

@@ -1,6 +1,6 @@
 //! K2V items on simulated nodes: runs that must pass, and an injected bug that must be detected.
 
-use trellis_verification::simulation::{Run, Sabotage, Setup, Tally, run};
+use trellis_verification::simulation::{Counters, Run, Sabotage, Setup, run};
 
 /// The seeds in which the events and the bug must occur.
 const SEEDS: std::ops::RangeInclusive<u64> = 1..=60;
@@ -35,18 +35,18 @@ fn short_run(seed: u64, nodes: usize, sabotage: Sabotage) -> Run {
 
 #[test]
 fn items_satisfy_their_claims_under_faults() {
-    let tally = Tally::default();
-    let missing = || EVENTS.iter().find(|event| tally.of(event) == 0);
+    let counters = Counters::default();
+    let missing = || EVENTS.iter().find(|event| counters.of(event) == 0);
     for seed in SEEDS.take_while(|_| missing().is_some()) {
         let run = short_run(seed, 3, Sabotage::None);
-        assert!(run.is_good(), "{}\n{}", run.setup, run.faults.join("\n"));
-        tally.add_all(&run.tally);
+        assert!(run.is_good(), "{}\n{}", run.setup, run.violations.join("\n"));
+        counters.add_all(&run.counters);
     }
-    assert_eq!(missing(), None, "\n{tally}");
+    assert_eq!(missing(), None, "\n{counters}");
 }
 
 #[test]
 fn writes_that_were_acknowledged_before_they_were_durable_are_detected() {
-    let mut faults = SEEDS.flat_map(|seed| short_run(seed, 1, Sabotage::EagerWrites).faults);
-    assert!(faults.any(|fault| fault.starts_with("LostWrite")));
+    let mut violations = SEEDS.flat_map(|seed| short_run(seed, 1, Sabotage::EagerWrites).violations);
+    assert!(violations.any(|violation| violation.starts_with("LostWrite")));
 }

@@ -3,8 +3,8 @@
 #![expect(clippy::unwrap_used, reason = "test helpers fail like tests")]
 
 mod clusters;
+mod dates_and_snapshots;
 mod k2v;
-mod mishaps;
 mod reads;
 mod scenarios;
 mod storms;

@@ -1,6 +1,6 @@
 //! Local reads on simulated nodes: runs that must pass, and seeded bugs that must be detected.
 
-use trellis_verification::simulation::{Setup, Tally, run};
+use trellis_verification::simulation::{Counters, Setup, run};
 
 /// The seeds in which the events must occur.
 const SEEDS: std::ops::RangeInclusive<u64> = 1..=60;
@@ -17,14 +17,14 @@ const EVENTS: &[(&str, u64)] = &[
     ("reads: a read was local during a layout change", 5),
     ("reads: a read was local during a shard move", 5),
     ("reads: a search found an object", 20),
-    ("a tombstone was forgotten everywhere", 1),
+    ("a tombstone was purged everywhere", 1),
     ("a node crashed", 1),
 ];
 
 #[test]
 fn local_reads_satisfy_their_claims_under_faults() {
-    let tally = Tally::default();
-    let missing = || EVENTS.iter().find(|(event, times)| tally.of(event) < *times);
+    let counters = Counters::default();
+    let missing = || EVENTS.iter().find(|(event, times)| counters.of(event) < *times);
     // The versioned workload takes several times as long. `.ci/run` runs one of its seeds.
     let seeds = SEEDS.filter(|seed| !seed.is_multiple_of(3));
     for seed in seeds.take_while(|_| missing().is_some()) {
@@ -32,10 +32,10 @@ fn local_reads_satisfy_their_claims_under_faults() {
         let mut setup = Setup::reads(seed, if seed.is_multiple_of(2) { 3 } else { 4 });
         (setup.scale.safety_max_s, setup.scale.clients_max) = (6, 4);
         let run = run(setup);
-        assert!(run.is_good(), "{}\n{}", run.setup, run.faults.join("\n"));
-        tally.add_all(&run.tally);
+        assert!(run.is_good(), "{}\n{}", run.setup, run.violations.join("\n"));
+        counters.add_all(&run.counters);
     }
-    assert_eq!(missing(), None, "\n{tally}");
+    assert_eq!(missing(), None, "\n{counters}");
 }
 
 #[test]
@@ -44,7 +44,7 @@ fn seeded_bugs_violate_their_claims() {
         let is_detected = |seed: u64| {
             let output = std::process::Command::new(env!("CARGO_BIN_EXE_simulate"))
                 .args([
-                    "--weather",
+                    "--profile",
                     "reads",
                     "--safety-max-s",
                     "8",

@@ -1,5 +1,5 @@
-//! Scenarios of the model, followed by whole nodes: sound ones part from counterexamples, and clients are told nothing
-//! wrong.
+//! Replays the model's scenarios on complete nodes. Correct nodes diverge from counterexamples, and return no wrong
+//! response.
 //!
 //! With the flaw of the counterexample seeded in the nodes, the same steps reproduce the violation.
 
@@ -8,41 +8,44 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use trellis_model::claim::transcript::for_nodes;
-use trellis_verification::simulation::scenario::{Played, play};
+use trellis_verification::simulation::scenario::{ScenarioReport, run_scenario};
 
-/// Fewer have been kept before.
-const KEPT_MIN: usize = 53;
+/// A lower bound on the number of saved scenarios, so that none is lost unnoticed.
+const SAVED_MIN: usize = 53;
 
-fn kept() -> Vec<PathBuf> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../model/scenarios");
-    let mut files: Vec<PathBuf> = fs::read_dir(folder).unwrap().map(|file| file.unwrap().path()).collect();
+fn saved_scenarios() -> Vec<PathBuf> {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../model/scenarios");
+    let mut files: Vec<PathBuf> = fs::read_dir(directory)
+        .unwrap()
+        .map(|file| file.unwrap().path())
+        .collect();
     files.sort();
     files
 }
 
-fn played(file: &Path) -> Played {
-    let (title, plot) = for_nodes(&fs::read(file).unwrap()).unwrap();
-    play(title, plot, 1)
+fn replay_file(file: &Path) -> ScenarioReport {
+    let (title, plan) = for_nodes(&fs::read(file).unwrap()).unwrap();
+    run_scenario(title, plan, 1)
 }
 
-/// Scenarios of sound rules.
+/// The scenarios in which no guard is missing.
 const SOUND: [&str; 2] = ["blocks-move", "space-comes-back"];
 
 #[test]
-fn sound_nodes_part_from_every_counterexample_and_from_nothing_else() {
-    let (files, mut documented) = (kept(), documented());
-    assert!(files.len() >= KEPT_MIN);
+fn correct_nodes_diverge_from_exactly_the_counterexamples() {
+    let (files, mut documented) = (saved_scenarios(), documented());
+    assert!(files.len() >= SAVED_MIN);
     for file in files {
-        let played = played(&file);
+        let report = replay_file(&file);
         let name = file.file_stem().unwrap().to_str().unwrap();
-        assert_eq!(played.parted.is_none(), SOUND.contains(&name), "{name}: {played}");
-        assert!(played.is_good(), "{name}: {played}");
-        assert_eq!(documented.remove(name), Some(played.followed()), "{name}: {played}");
+        assert_eq!(report.divergence.is_none(), SOUND.contains(&name), "{name}: {report}");
+        assert!(report.is_good(), "{name}: {report}");
+        assert_eq!(documented.remove(name), Some(report.followed()), "{name}: {report}");
     }
-    assert_eq!(documented, BTreeMap::new(), "no such scenarios are kept");
+    assert_eq!(documented, BTreeMap::new(), "documented scenarios have no file");
 }
 
-/// To which step sound nodes follow each scenario, as users are told.
+/// The step up to which correct nodes follow each scenario, according to the documentation.
 fn documented() -> BTreeMap<String, usize> {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/development/verification/scenarios.md");
     let page = fs::read_to_string(page).unwrap();
@@ -56,71 +59,72 @@ fn documented() -> BTreeMap<String, usize> {
     rows.map(row).collect()
 }
 
-/// Scenarios about blocks and layouts: the steps that sound nodes take, and what they do instead of the next.
+/// Scenarios about blocks and layouts, with the number of steps that correct nodes follow and a fragment of the
+/// divergence.
 const GUARDS: [(&str, usize, &str); 27] = [
-    ("answers-kept-across-views", 7, "is told Found"),
+    ("answers-kept-across-views", 7, "received Found"),
     ("block-lock-not-held", 10, "hold the block's lock"),
     (
         "block-newest-set-only",
         5,
-        "is told nothing here: on their way are keep to A",
+        "has no response; pending requests: keep to A",
     ),
-    ("block-pull-unwedged", 3, "says Kept, the node Refused"),
+    ("block-pull-unwedged", 3, "replies Kept, the node Refused"),
     ("block-retired-at-one", 7, "D still needs layout 1"),
     ("block-sync-from-one", 5, "B is not synced for layout 2"),
     ("block-synced-without-data", 5, "D is not synced for layout 2"),
-    ("block-views-unchecked", 2, "says Kept, the node Refused"),
+    ("block-views-unchecked", 2, "replies Kept, the node Refused"),
     ("data-before-reference", 1, "the node no data and references of [#0]"),
     (
         "dropped-without-fence",
         5,
-        "is told nothing here: on their way are read of row 0 to B, settle",
+        "has no response; pending requests: read of row 0 to B, settle",
     ),
     ("drops-early", 21, "B keeps its rows"),
-    ("election-overwrites", 5, "#1 is told here: Refused"),
+    ("election-overwrites", 5, "#1 unexpectedly received Refused"),
     ("forced-asks-one", 5, "B is not synced for layout 2"),
-    ("forced-does-not-wedge", 3, "says Accept, the node Refused"),
+    ("forced-does-not-wedge", 3, "replies Accept, the node Refused"),
     ("forced-majority-of-left", 6, "F is not synced for layout 2"),
     ("forced-retires-on-few", 10, "B still needs layout 1"),
     ("forced-skips-left", 6, "write of row 0 to A"),
-    ("no-view-on-requests", 7, "says Accept, the node Refused"),
-    ("proposed-beyond-until", 5, "#0 is told here: Unknown"),
-    ("pull-does-not-wedge", 3, "says Accept, the node Refused"),
+    ("no-view-on-requests", 7, "replies Accept, the node Refused"),
+    ("proposed-beyond-until", 5, "#0 unexpectedly received Unknown"),
+    ("pull-does-not-wedge", 3, "replies Accept, the node Refused"),
     (
         "quorum-of-newest",
         5,
-        "is told nothing here: on their way are write of row 0 to A",
+        "has no response; pending requests: write of row 0 to A",
     ),
-    ("reference-without-data", 4, "says Kept, the node NeedData"),
+    ("reference-without-data", 4, "replies Kept, the node NeedData"),
     ("retires-early", 13, "D still needs layout 1"),
-    ("serves-older-hi", 6, "says Accept, the node Refused"),
-    ("serves-older-lo", 7, "says Row(Nothing), the node Refused"),
+    ("serves-older-hi", 6, "replies Accept, the node Refused"),
+    ("serves-older-lo", 7, "replies Row(Nothing), the node Refused"),
     ("sync-from-one", 4, "B is not synced for layout 2"),
-    ("view-not-adopted", 4, "says Accept, the node Refused"),
+    ("view-not-adopted", 4, "replies Accept, the node Refused"),
 ];
 
 #[test]
-fn sound_nodes_follow_up_to_the_guard_that_the_mutant_lacks() {
+fn correct_nodes_diverge_at_the_guard_that_the_mutant_removes() {
     for (name, steps, instead) in GUARDS {
         let file = format!("{}/../model/scenarios/{name}.json", env!("CARGO_MANIFEST_DIR"));
-        let played = played(Path::new(&file));
-        assert_eq!(played.followed(), steps, "{name}: {played}");
-        let parted = played.parted.unwrap();
-        assert!(parted.why.contains(instead), "{name}: {parted:?}");
+        let report = replay_file(Path::new(&file));
+        assert_eq!(report.followed(), steps, "{name}: {report}");
+        let divergence = report.divergence.unwrap();
+        assert!(divergence.why.contains(instead), "{name}: {divergence:?}");
     }
 }
 
 #[test]
-fn the_same_scenario_is_played_in_the_same_way() {
+fn scenario_replay_is_deterministic() {
     for name in ["no-write-back", "drops-early", "reference-without-data"] {
         let file = format!("{}/../model/scenarios/{name}.json", env!("CARGO_MANIFEST_DIR"));
-        let (one, two) = (played(Path::new(&file)), played(Path::new(&file)));
-        assert_eq!((one.parted, one.history), (two.parted, two.history));
+        let (one, two) = (replay_file(Path::new(&file)), replay_file(Path::new(&file)));
+        assert_eq!((one.divergence, one.history), (two.divergence, two.history));
     }
 }
 
-/// The flaws that the program can have, whose counterexamples are followed to the end and seen by the checkers.
-const SHOWN: [&str; 34] = [
+/// The seeded flaws with which nodes follow their counterexample to its violation, which the checkers then detect.
+const DETECTED_BUGS: [&str; 34] = [
     "accept-ignores-promise",
     "answers-kept-across-views",
     "base-ignores-floor",
@@ -157,28 +161,31 @@ const SHOWN: [&str; 34] = [
     "write-ignores-promise",
 ];
 
-/// What nodes with this flaw do in its counterexample: whether all was well, and what the program said.
-fn played_with(flaw: &str) -> (bool, String) {
+/// Replays a flaw's counterexample on nodes with that flaw. Returns whether the run passed, and its output.
+fn replay_with_flaw(flaw: &str) -> (bool, String) {
     let file = format!("{}/../model/scenarios/{flaw}.json", env!("CARGO_MANIFEST_DIR"));
     let mut simulate = std::process::Command::new(env!("CARGO_BIN_EXE_simulate"));
-    let played = simulate.args(["--scenario", &file]).env("TRELLIS_SEEDED_BUG", flaw);
-    let played = played.output().unwrap();
-    let said = String::from_utf8_lossy(&played.stdout).into_owned();
-    (played.status.success(), said)
+    let report = simulate.args(["--scenario", &file]).env("TRELLIS_SEEDED_BUG", flaw);
+    let report = report.output().unwrap();
+    let stdout = String::from_utf8_lossy(&report.stdout).into_owned();
+    (report.status.success(), stdout)
 }
 
 #[test]
-fn nodes_with_the_flaw_show_it_again() {
-    for flaw in SHOWN {
-        let (is_good, said) = played_with(flaw);
-        assert!(!is_good && said.contains("FAULT"), "{flaw}: {said}");
-        let parted = said.lines().find(|line| line.starts_with("parted"));
+fn nodes_with_the_flaw_reproduce_the_violation() {
+    for flaw in DETECTED_BUGS {
+        let (is_good, stdout) = replay_with_flaw(flaw);
+        assert!(!is_good && stdout.contains("FAULT"), "{flaw}: {stdout}");
+        let divergence = stdout.lines().find(|line| line.starts_with("diverged"));
         if flaw == "forgotten-taken-for-never" {
-            // The wrong write is acknowledged in step 21. In the model, a replica then purges on the strength of earlier
+            // The wrong write is acknowledged in step 21. In the model, a replica then purges on the basis of earlier
             // reports, which the harness cannot delay.
-            assert!(parted.is_some_and(|line| line.contains("step 22: B purges")), "{said}");
+            assert!(
+                divergence.is_some_and(|line| line.contains("step 22: B purges")),
+                "{stdout}"
+            );
         } else {
-            assert_eq!(parted, None, "{flaw}: {said}");
+            assert_eq!(divergence, None, "{flaw}: {stdout}");
         }
     }
 }

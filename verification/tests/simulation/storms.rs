@@ -1,42 +1,42 @@
-//! Storms: a few seconds in which layouts follow each other over links that are late, with an eye on every disk.
+//! Storms: a few seconds of rapid layout changes over delayed links, during which every disk is inspected.
 
-use trellis_verification::simulation::{Run, Sabotage, Setup, Tally, run};
+use trellis_verification::simulation::{Counters, Run, Sabotage, Setup, run};
 
-/// Seeds that are run for every number of nodes.
+/// The number of seeds for each cluster size.
 const SEEDS: u64 = 6;
-/// Seeds among which a bug must be noticed, and every event must occur.
-const SEEDS_TO_NOTICE_MAX: u64 = 60;
+/// The number of seeds within which a bug must be detected, and every event must occur.
+const DETECTION_SEEDS_MAX: u64 = 60;
 /// What the runs must cover.
 const EVENTS: &[&str] = &[
-    "each link was late in its own way",
-    "a node heard late",
-    "a node spoke late",
+    "each link had its own delay",
+    "a node's inbound links were delayed",
+    "a node's outbound links were delayed",
     "a layout was elected",
     "a view was older than a replica's",
     "a read wrote back",
     "a copy referred to a block",
-    "a row was dropped by who had left",
-    "a node said in a storm that everything is whole",
-    "a node said that something is missing",
-    "the last of several layouts was the only one in the end",
+    "a former owner dropped a row",
+    "a node reported full redundancy in a storm",
+    "a node reported reduced redundancy",
+    "all older layouts were retired",
 ];
 
 fn assert_good(run: &Run) {
-    assert!(run.is_good(), "{}\n{}", run.setup, run.faults.join("\n"));
+    assert!(run.is_good(), "{}\n{}", run.setup, run.violations.join("\n"));
 }
 
 #[test]
-fn sound_clusters_weather_storms() {
-    let tally = Tally::default();
-    let missing = || EVENTS.iter().find(|event| tally.of(event) == 0);
-    for seed in (1..=SEEDS_TO_NOTICE_MAX).take_while(|seed| *seed <= SEEDS || missing().is_some()) {
+fn correct_clusters_pass_storms() {
+    let counters = Counters::default();
+    let missing = || EVENTS.iter().find(|event| counters.of(event) == 0);
+    for seed in (1..=DETECTION_SEEDS_MAX).take_while(|seed| *seed <= SEEDS || missing().is_some()) {
         for nodes in [3, 4, 5] {
             let run = run(Setup::storm(seed, nodes));
             assert_good(&run);
-            tally.add_all(&run.tally);
+            counters.add_all(&run.counters);
         }
     }
-    assert_eq!(missing(), None, "never met\n{tally}");
+    assert_eq!(missing(), None, "an event never occurred\n{counters}");
 }
 
 #[test]
@@ -48,29 +48,29 @@ fn the_same_seed_gives_the_same_storm() {
     );
     assert_eq!(one.digest, two.digest);
     assert_eq!(one.history, two.history);
-    assert_eq!(one.harms, two.harms);
+    assert_eq!(one.faults, two.faults);
     assert_ne!(one.digest, other.digest);
 }
 
 #[test]
-fn a_copy_that_a_new_owner_was_not_given_is_missed_on_its_disk() {
+fn disk_inspection_detects_a_row_missing_from_a_new_owner() {
     let setup = |seed| Setup {
         sabotage: Sabotage::EmptyPulls,
         ..Setup::storm(seed, 5)
     };
-    let told = |seed| run(setup(seed)).faults.join("\n");
-    let mut told = (1..=SEEDS_TO_NOTICE_MAX).map(told);
-    let told = told.find(|told| told.contains("says that it is synced"));
-    // What was asked of its key and done to the cluster is told with it.
-    let told = told.expect("it went unnoticed");
+    let report = |seed| run(setup(seed)).violations.join("\n");
+    let mut report = (1..=DETECTION_SEEDS_MAX).map(report);
+    let report = report.find(|report| report.contains("reports itself synced"));
+    // The report includes the operations on the key and the preceding faults.
+    let report = report.expect("the bug was not detected");
     assert!(
-        told.contains(" PUT ") && told.contains("what was done to the cluster until then:"),
-        "{told}"
+        report.contains(" PUT ") && report.contains("preceding faults:"),
+        "{report}"
     );
 }
 
 /// Bugs that few storms reveal, and runs on real processes rarely. The search for each starts at a seed that revealed it.
-const SHOWN: [(&str, &str); 6] = [
+const DETECTED_BUGS: [(&str, &str); 6] = [
     ("drops-early", "1"),
     ("full-unseen", "3"),
     ("no-view-on-requests", "4"),
@@ -80,19 +80,19 @@ const SHOWN: [(&str, &str); 6] = [
 ];
 
 #[test]
-fn storms_show_what_real_time_seldom_does() {
+fn storms_detect_bugs_that_real_processes_rarely_expose() {
     use std::process::Command;
-    for (bug, seed) in SHOWN {
+    for (bug, seed) in DETECTED_BUGS {
         let mut simulate = Command::new(env!("CARGO_BIN_EXE_simulate"));
-        let storms = simulate.args(["--weather", "storm", "--seed", seed, "--seeds", "200", "--no-shrink"]);
+        let storms = simulate.args(["--profile", "storm", "--seed", seed, "--seeds", "200", "--no-shrink"]);
         let shown = storms
             .env("TRELLIS_SEEDED_BUG", bug)
             .output()
-            .expect("it can be started");
-        let said = String::from_utf8_lossy(&shown.stdout);
+            .expect("the simulator can be started");
+        let stdout = String::from_utf8_lossy(&shown.stdout);
         assert!(
-            !shown.status.success() && said.contains("FAULT") && !said.contains("PANIC"),
-            "{bug}: {said}"
+            !shown.status.success() && stdout.contains("FAULT") && !stdout.contains("PANIC"),
+            "{bug}: {stdout}"
         );
     }
 }

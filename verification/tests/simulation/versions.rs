@@ -1,6 +1,6 @@
 //! Versioned buckets on simulated nodes: runs that must pass, and injected bugs that must be detected.
 
-use trellis_verification::simulation::{Ending, Run, Sabotage, Scale, Setup, Tally, run};
+use trellis_verification::simulation::{Counters, Ending, Run, Sabotage, Scale, Setup, run};
 
 /// The seeds in which the events and the bugs must occur.
 const SEEDS: std::ops::RangeInclusive<u64> = 1..=60;
@@ -23,7 +23,7 @@ const EVENTS: &[&str] = &[
     "versions: a page started within a key",
     "versions: all rows and blocks were reclaimed",
     "a layout was elected",
-    "a tombstone was forgotten everywhere",
+    "a tombstone was purged everywhere",
 ];
 
 fn short_run(seed: u64, sabotage: Sabotage) -> Run {
@@ -42,14 +42,14 @@ fn short_run(seed: u64, sabotage: Sabotage) -> Run {
 
 #[test]
 fn versioned_buckets_satisfy_their_claims_under_faults() {
-    let tally = Tally::default();
-    let missing = || EVENTS.iter().find(|event| tally.of(event) == 0);
+    let counters = Counters::default();
+    let missing = || EVENTS.iter().find(|event| counters.of(event) == 0);
     for seed in SEEDS.take_while(|_| missing().is_some()) {
         let run = short_run(seed, Sabotage::None);
-        assert!(run.is_good(), "{}\n{}", run.setup, run.faults.join("\n"));
-        tally.add_all(&run.tally);
+        assert!(run.is_good(), "{}\n{}", run.setup, run.violations.join("\n"));
+        counters.add_all(&run.counters);
     }
-    assert_eq!(missing(), None, "\n{tally}");
+    assert_eq!(missing(), None, "\n{counters}");
 }
 
 /// The request that enabled versioning failed before it wrote the gate, and tombstones were purged before the next request.
@@ -58,7 +58,7 @@ fn a_replica_adopts_a_gate_that_is_older_than_its_purge_watermark() {
     let mut setup = Setup::versions(525, 4);
     setup.scale.safety_max_s = 12;
     let run = run(setup);
-    assert!(run.is_good(), "{}\n{}", run.setup, run.faults.join("\n"));
+    assert!(run.is_good(), "{}\n{}", run.setup, run.violations.join("\n"));
 }
 
 #[test]

@@ -8,22 +8,22 @@ use trellis_store::{KeyRights, KeySummary, RightChange};
 
 use super::actor::Actor;
 use super::{buckets, check_key_name, exposure, key_names, to_json};
-use crate::refusal::{Refused, refused};
-use crate::status::observer::Observer;
+use crate::error::{AdminError, admin_error};
+use crate::status::context::AdminContext;
 use crate::status::{KeySecret, NewBucketKey, NewRight};
 
 /// Changes the permissions of a key, or of everyone.
 pub(super) async fn change_right(
-    observer: &Observer,
+    context: &AdminContext,
     actor: &Actor,
     bucket: &BucketInfo,
     new: &NewRight,
-) -> Result<Bytes, Refused> {
+) -> Result<Bytes, AdminError> {
     if new.key == EVERYONE {
-        return exposure::change_permission(observer, bucket, new.change).await;
+        return exposure::change_permission(context, bucket, new.change).await;
     }
     let is_revocation = matches!(new.change, RightChange::DenyWrite | RightChange::DenyAll);
-    let id = match resolve(observer, actor, bucket, &new.key).await {
+    let id = match resolve(context, actor, bucket, &new.key).await {
         Ok(key) => {
             let stays_in_bucket = key.is_for_bucket(&hex(&bucket.id.0)) && new.change != RightChange::Own;
             if !is_revocation && !stays_in_bucket {
@@ -35,24 +35,24 @@ pub(super) async fn change_right(
         Err(error) if error.status == StatusCode::NOT_FOUND && has_grant(bucket, &new.key) => new.key.clone(),
         Err(error) => return Err(error),
     };
-    let store = observer.store();
+    let store = context.store();
     let changed = store.change_right(&bucket.name, &AccessKey(id), new.change).await?;
-    Ok(to_json(&buckets::describe(observer, &changed).await?))
+    Ok(to_json(&buckets::describe(context, &changed).await?))
 }
 
 /// Creates a key that can use this bucket and nothing else.
 pub(super) async fn create(
-    observer: &Observer,
+    context: &AdminContext,
     actor: &Actor,
     bucket: &BucketInfo,
     new: NewBucketKey,
-) -> Result<Bytes, Refused> {
+) -> Result<Bytes, AdminError> {
     check_key_name(&new.name)?;
     let rights = KeyRights {
         creates_buckets: false,
         operator: false,
     };
-    let (store, provenance) = (observer.store(), actor.provenance(Some(bucket)));
+    let (store, provenance) = (context.store(), actor.provenance(Some(bucket)));
     let key = store.create_key_from(&new.name, rights, provenance).await?;
     let change = match new.writes {
         true => RightChange::AllowWrite,
@@ -72,12 +72,12 @@ pub(super) async fn create(
 
 /// Deletes a key that can use this bucket and nothing else. Only operators may delete a key that was not created for it.
 pub(super) async fn delete(
-    observer: &Observer,
+    context: &AdminContext,
     actor: &Actor,
     bucket: &BucketInfo,
     wanted: &str,
-) -> Result<Bytes, Refused> {
-    let (store, bucket_id) = (observer.store(), hex(&bucket.id.0));
+) -> Result<Bytes, AdminError> {
+    let (store, bucket_id) = (context.store(), hex(&bucket.id.0));
     let mut keys = store.list_keys().await?;
     keys.retain(|key| is_related(bucket, &bucket_id, key));
     let key = key_names::find_for_owner(&keys, wanted, &bucket_id)?;
@@ -86,7 +86,7 @@ pub(super) async fn delete(
             "the access key {} {problem}; revoke its permission instead (`deny-all`), or have an operator run `trellis key delete`",
             key.id
         );
-        refused(StatusCode::CONFLICT, message)
+        admin_error(StatusCode::CONFLICT, message)
     };
     if !actor.is_operator() && !key.is_for_bucket(&bucket_id) {
         return Err(conflict("is not recorded as created for this bucket"));
@@ -102,8 +102,13 @@ pub(super) async fn delete(
 }
 
 /// The key that a request about `bucket` refers to.
-async fn resolve(observer: &Observer, actor: &Actor, bucket: &BucketInfo, wanted: &str) -> Result<KeySummary, Refused> {
-    let (mut keys, bucket_id) = (observer.store().list_keys().await?, hex(&bucket.id.0));
+async fn resolve(
+    context: &AdminContext,
+    actor: &Actor,
+    bucket: &BucketInfo,
+    wanted: &str,
+) -> Result<KeySummary, AdminError> {
+    let (mut keys, bucket_id) = (context.store().list_keys().await?, hex(&bucket.id.0));
     if !matches!(actor, Actor::Owner(_)) {
         return key_names::find(&keys, wanted, Some(&bucket_id)).cloned();
     }

@@ -1,4 +1,4 @@
-//! Buckets, and who may do what in them.
+//! Routes that list, create, describe and delete buckets, and that manage their quotas and aliases.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,8 +19,8 @@ use trellis_store::{KeySummary, RightsError};
 
 use super::versioning::BucketVersioning;
 use super::{key_names, to_json};
-use crate::refusal::{Refused, refused};
-use crate::status::observer::Observer;
+use crate::error::{AdminError, admin_error};
+use crate::status::context::AdminContext;
 use crate::status::{BucketSummary, NewAlias, NewBucket, RightSummary};
 
 /// The names of access keys, by ID.
@@ -36,23 +36,23 @@ impl KeyNames {
     }
 }
 
-/// Tells of those buckets that are wanted.
-pub(super) async fn list(observer: &Observer, wanted: impl Fn(&BucketInfo) -> bool) -> Result<Bytes, Refused> {
-    let buckets = observer.store().buckets_with_settings(wanted).await?;
-    Ok(to_json(&describe_all(observer, buckets).await?.0))
+/// Lists the buckets that match the filter.
+pub(super) async fn list(context: &AdminContext, wanted: impl Fn(&BucketInfo) -> bool) -> Result<Bytes, AdminError> {
+    let buckets = context.store().buckets_with_settings(wanted).await?;
+    Ok(to_json(&describe_all(context, buckets).await?.0))
 }
 
 /// One bucket with its current settings and usage.
-pub(super) async fn describe(observer: &Observer, bucket: &BucketInfo) -> Result<BucketSummary, Refused> {
-    Ok(details(observer, bucket).await?.details.summary)
+pub(super) async fn describe(context: &AdminContext, bucket: &BucketInfo) -> Result<BucketSummary, AdminError> {
+    Ok(details(context, bucket).await?.details.summary)
 }
 
 /// Adds aliases, usage and the names of keys to buckets.
 async fn describe_all(
-    observer: &Observer,
+    context: &AdminContext,
     buckets: Vec<(BucketInfo, Arc<Settings>)>,
-) -> Result<(Vec<BucketSummary>, KeyNames), Refused> {
-    let store = observer.store();
+) -> Result<(Vec<BucketSummary>, KeyNames), AdminError> {
+    let store = context.store();
     let (buckets, settings): (Vec<BucketInfo>, Vec<Arc<Settings>>) = buckets.into_iter().unzip();
     let (keys, names, usage) = tokio::join!(store.list_keys(), store.names_of_buckets(), store.usage(&buckets));
     let (keys, mut names) = (KeyNames::new(keys?), names?);
@@ -115,13 +115,13 @@ pub struct NamedKey {
     pub name: String,
 }
 
-pub async fn show(observer: &Observer, bucket: &BucketInfo) -> Result<Bytes, Refused> {
-    Ok(to_json(&details(observer, bucket).await?))
+pub(crate) async fn show(context: &AdminContext, bucket: &BucketInfo) -> Result<Bytes, AdminError> {
+    Ok(to_json(&details(context, bucket).await?))
 }
 
-async fn details(observer: &Observer, bucket: &BucketInfo) -> Result<BucketReport, Refused> {
-    let settings = observer.store().settings_now(bucket).await?;
-    let (mut described, keys) = describe_all(observer, vec![(bucket.clone(), settings.clone())]).await?;
+async fn details(context: &AdminContext, bucket: &BucketInfo) -> Result<BucketReport, AdminError> {
+    let settings = context.store().settings_now(bucket).await?;
+    let (mut described, keys) = describe_all(context, vec![(bucket.clone(), settings.clone())]).await?;
     let named = |key: AccessKey| NamedKey {
         name: keys.of(&key),
         key: key.0,
@@ -134,31 +134,31 @@ async fn details(observer: &Observer, bucket: &BucketInfo) -> Result<BucketRepor
         summary: described.pop().ok_or(StoreError::NoSuchBucket)?,
     };
     let versioning = BucketVersioning::of(&settings);
-    let map = observer.store().cached_shard_map(bucket);
+    let map = context.store().cached_shard_map(bucket);
     let is_sharded = map.shards().len() > 1 || map.moving().is_some();
     Ok(BucketReport {
         details,
         versioning,
         is_sharded,
-        website_url: observer.website_url(bucket.name.as_str()),
+        website_url: context.website_url(bucket.name.as_str()),
         policy_warnings: policy_warnings(bucket, &settings),
     })
 }
 
-pub(super) async fn create(observer: &Observer, new: NewBucket) -> Result<Bytes, Refused> {
+pub(super) async fn create(context: &AdminContext, new: NewBucket) -> Result<Bytes, AdminError> {
     let name = bucket_name(&new.name)?;
     if new.allow_delete && !new.content_addressed {
         let message = "`allow_delete` applies only with `\"content_addressed\": true`";
-        return Err(refused(StatusCode::BAD_REQUEST, message.to_owned()));
+        return Err(admin_error(StatusCode::BAD_REQUEST, message.to_owned()));
     }
-    let keys = observer.store().list_keys().await?;
+    let keys = context.store().list_keys().await?;
     let owner = key_names::find(&keys, &new.owner, None)?;
     owner.require_independent()?;
     let origin = Origin {
         caller: AccessKey(owner.id.clone()),
         invocation: None,
     };
-    let store = observer.store();
+    let store = context.store();
     let (created, settings) = if new.content_addressed {
         let addressing = ContentAddressing {
             allow_delete: new.allow_delete,
@@ -171,72 +171,72 @@ pub(super) async fn create(observer: &Observer, new: NewBucket) -> Result<Bytes,
     Ok(to_json(&summary(created?, &settings, &KeyNames::new(keys))))
 }
 
-pub(super) async fn delete(observer: &Observer, name: &str) -> Result<Bytes, Refused> {
-    let bucket = existing(observer, &bucket_name(name)?).await?;
+pub(super) async fn delete(context: &AdminContext, name: &str) -> Result<Bytes, AdminError> {
+    let bucket = existing(context, &bucket_name(name)?).await?;
     let origin = Origin {
         caller: bucket.owner.clone(),
         invocation: None,
     };
-    let deleted = observer.store().delete_bucket(&origin, &bucket).await;
-    if deleted == Err(StoreError::BucketNotEmpty) && observer.store().settings_now(&bucket).await?.forbids_deletion() {
+    let deleted = context.store().delete_bucket(&origin, &bucket).await;
+    if deleted == Err(StoreError::BucketNotEmpty) && context.store().settings_now(&bucket).await?.forbids_deletion() {
         let message = format!(
             "the bucket is not empty, and its content-addressed objects cannot be deleted individually; to delete the bucket \
              with all its objects, run `trellis bucket delete {name} --purge`"
         );
-        return Err(refused(StatusCode::CONFLICT, message));
+        return Err(admin_error(StatusCode::CONFLICT, message));
     }
     deleted?;
     Ok(to_json(&()))
 }
 
-/// The bucket that a part of a path means.
-pub(super) async fn named(observer: &Observer, name: &str) -> Result<BucketInfo, Refused> {
-    existing(observer, &bucket_name(name)?).await
+/// Looks up the bucket that a path segment names.
+pub(super) async fn named(context: &AdminContext, name: &str) -> Result<BucketInfo, AdminError> {
+    existing(context, &bucket_name(name)?).await
 }
 
-pub(super) async fn set_quota(observer: &Observer, name: &str, quota: Quota) -> Result<Bytes, Refused> {
+pub(super) async fn set_quota(context: &AdminContext, name: &str, quota: Quota) -> Result<Bytes, AdminError> {
     let name = bucket_name(name)?;
-    let bucket = existing(observer, &name).await?;
-    observer.store().set_quota(&bucket, &quota).await?;
-    show(observer, &bucket).await
+    let bucket = existing(context, &name).await?;
+    context.store().set_quota(&bucket, &quota).await?;
+    show(context, &bucket).await
 }
 
-pub(super) async fn add_alias(observer: &Observer, name: &str, new: NewAlias) -> Result<Bytes, Refused> {
-    let bucket = existing(observer, &bucket_name(name)?).await?;
-    observer.store().add_alias(&bucket, &bucket_name(&new.alias)?).await?;
+pub(super) async fn add_alias(context: &AdminContext, name: &str, new: NewAlias) -> Result<Bytes, AdminError> {
+    let bucket = existing(context, &bucket_name(name)?).await?;
+    context.store().add_alias(&bucket, &bucket_name(&new.alias)?).await?;
     Ok(to_json(&new))
 }
 
-pub(super) async fn remove_alias(observer: &Observer, name: &str, alias: &str) -> Result<Bytes, Refused> {
-    let (bucket, alias) = (existing(observer, &bucket_name(name)?).await?, bucket_name(alias)?);
-    let removed = observer.store().remove_alias(&bucket, &alias).await;
+pub(super) async fn remove_alias(context: &AdminContext, name: &str, alias: &str) -> Result<Bytes, AdminError> {
+    let (bucket, alias) = (existing(context, &bucket_name(name)?).await?, bucket_name(alias)?);
+    let removed = context.store().remove_alias(&bucket, &alias).await;
     if matches!(removed, Err(StoreError::NoSuchBucket)) {
         let message = format!(
             "{alias} is not an alias of {}; run `trellis bucket list` to see its aliases",
             bucket.name
         );
-        return Err(refused(StatusCode::NOT_FOUND, message));
+        return Err(admin_error(StatusCode::NOT_FOUND, message));
     }
     removed?;
     Ok(to_json(&()))
 }
 
-async fn existing(observer: &Observer, name: &BucketName) -> Result<BucketInfo, Refused> {
-    observer.store().bucket_now(name).await?.ok_or_else(|| {
+async fn existing(context: &AdminContext, name: &BucketName) -> Result<BucketInfo, AdminError> {
+    context.store().bucket_now(name).await?.ok_or_else(|| {
         let message = format!("there is no bucket {name}; run `trellis bucket list` to see the existing buckets");
-        refused(StatusCode::NOT_FOUND, message)
+        admin_error(StatusCode::NOT_FOUND, message)
     })
 }
 
 /// Validates the name of a bucket or an alias.
-pub fn bucket_name(name: &str) -> Result<BucketName, Refused> {
+pub fn bucket_name(name: &str) -> Result<BucketName, AdminError> {
     BucketName::parse(name).map_err(|_| {
         let message = format!(
             "{name:?} is not a valid bucket name: a bucket name has 3 to 63 characters of a-z, 0-9, dot and hyphen, starts and \
              ends with a letter or digit, and has no adjacent dots. IP addresses and the prefixes and suffixes that S3 reserves \
              are not allowed"
         );
-        refused(StatusCode::BAD_REQUEST, message)
+        admin_error(StatusCode::BAD_REQUEST, message)
     })
 }
 
@@ -267,11 +267,11 @@ fn summary(info: BucketInfo, settings: &Settings, keys: &KeyNames) -> BucketSumm
     }
 }
 
-impl From<RightsError> for Refused {
+impl From<RightsError> for AdminError {
     fn from(error: RightsError) -> Self {
         match error {
-            RightsError::IsOwner(_) => refused(StatusCode::CONFLICT, error.to_string()),
-            RightsError::EverybodyReads => refused(StatusCode::BAD_REQUEST, error.to_string()),
+            RightsError::IsOwner(_) => admin_error(StatusCode::CONFLICT, error.to_string()),
+            RightsError::EverybodyReads => admin_error(StatusCode::BAD_REQUEST, error.to_string()),
             RightsError::Store(error) => error.into(),
         }
     }

@@ -5,9 +5,9 @@ use serde::{Deserialize, Serialize};
 use time::Date;
 use time::macros::format_description;
 
-use crate::refusal::{Refused, refused};
+use crate::error::{AdminError, admin_error};
 use crate::status::clock::utc_date;
-use crate::status::observer::Observer;
+use crate::status::context::AdminContext;
 
 const HOUR_S: i64 = 3600;
 
@@ -21,11 +21,11 @@ pub struct ConfirmedDate {
 }
 
 /// Accepts the node's clock if it shows the given date.
-pub(super) async fn confirm(observer: &Observer, request: ConfirmedDate) -> Result<ConfirmedDate, Refused> {
-    let (text, now_ms) = (&request.date, observer.now_ms());
+pub(super) async fn confirm(context: &AdminContext, request: ConfirmedDate) -> Result<ConfirmedDate, AdminError> {
+    let (text, now_ms) = (&request.date, context.now_ms());
     let date = Date::parse(text, format_description!("[year]-[month]-[day]")).map_err(|_| {
         let message = format!("{text:?} is not a date; specify today's date as YYYY-MM-DD");
-        refused(StatusCode::BAD_REQUEST, message)
+        admin_error(StatusCode::BAD_REQUEST, message)
     })?;
     if !is_today_somewhere(date, (now_ms / 1000).cast_signed()) {
         let message = format!(
@@ -33,9 +33,9 @@ pub(super) async fn confirm(observer: &Observer, request: ConfirmedDate) -> Resu
              synchronised), and check `trellis status` again",
             utc_date(now_ms.saturating_mul(1000))
         );
-        return Err(refused(StatusCode::CONFLICT, message));
+        return Err(admin_error(StatusCode::CONFLICT, message));
     }
-    match observer.coordinator().replica.confirm_date().await {
+    match context.coordinator().replica.confirm_date().await {
         Ok(true) => {
             tracing::info!(date = text.as_str(), "an operator confirmed the date");
             Ok(request)
@@ -43,11 +43,11 @@ pub(super) async fn confirm(observer: &Observer, request: ConfirmedDate) -> Resu
         Ok(false) => {
             let message = "this node takes the date from a majority of the storage nodes, so there is nothing to confirm; \
                            if `trellis status` reports a clock, correct that clock or start the missing nodes";
-            Err(refused(StatusCode::CONFLICT, message.to_owned()))
+            Err(admin_error(StatusCode::CONFLICT, message.to_owned()))
         }
         Err(error) => {
             let message = format!("cannot record the date ({error}); check the disk and retry");
-            Err(refused(StatusCode::SERVICE_UNAVAILABLE, message))
+            Err(admin_error(StatusCode::SERVICE_UNAVAILABLE, message))
         }
     }
 }

@@ -7,19 +7,19 @@ use trellis_s3api::settings::consistency::Consistency;
 use trellis_s3api::store::{ObjectStore, Origin};
 
 use super::buckets;
-use crate::refusal::{Refused, refused};
-use crate::status::observer::Observer;
+use crate::error::{AdminError, admin_error};
+use crate::status::context::AdminContext;
 
-/// Replaces the whole configuration.
-pub(super) async fn set(observer: &Observer, bucket: &BucketInfo, new: Consistency) -> Result<Bytes, Refused> {
+/// Replaces the entire read mode configuration.
+pub(super) async fn set(context: &AdminContext, bucket: &BucketInfo, new: Consistency) -> Result<Bytes, AdminError> {
     new.check()
-        .map_err(|problem| refused(StatusCode::BAD_REQUEST, problem))?;
-    let store = observer.store();
+        .map_err(|problem| admin_error(StatusCode::BAD_REQUEST, problem))?;
+    let store = context.store();
     let origin = Origin {
         caller: bucket.owner.clone(),
         invocation: None,
     };
     let change = new.change(&*store.settings_now(bucket).await?);
     store.change_settings(&origin, bucket, change).await?;
-    buckets::show(observer, bucket).await
+    buckets::show(context, bucket).await
 }

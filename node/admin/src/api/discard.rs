@@ -9,8 +9,8 @@ use trellis_s3api::object::version::VersionId;
 
 use super::actor::Actor;
 use super::{buckets, read, to_json};
-use crate::refusal::{Refused, refused};
-use crate::status::observer::Observer;
+use crate::error::{AdminError, admin_error};
+use crate::status::context::AdminContext;
 
 /// A request to discard a version whose metadata is lost.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,18 +26,18 @@ pub struct DiscardVersion {
 }
 
 #[boxed]
-pub(super) async fn discard(observer: &Observer, actor: &Actor, body: &[u8]) -> Result<Bytes, Refused> {
+pub(super) async fn discard(context: &AdminContext, actor: &Actor, body: &[u8]) -> Result<Bytes, AdminError> {
     if !actor.is_operator() {
         let message = "discarding a version requires an operator key, or a token with the scope `all`";
-        return Err(refused(StatusCode::FORBIDDEN, message.to_owned()));
+        return Err(admin_error(StatusCode::FORBIDDEN, message.to_owned()));
     }
     let request: DiscardVersion = read(body)?;
     let invalid =
-        |what: &str, value: &str| refused(StatusCode::BAD_REQUEST, format!("{value:?} is not a valid {what}"));
+        |what: &str, value: &str| admin_error(StatusCode::BAD_REQUEST, format!("{value:?} is not a valid {what}"));
     let key = ObjectKey::parse(&request.key).map_err(|_| invalid("object key", &request.key))?;
     let id = VersionId::parse(&request.version_id).ok_or_else(|| invalid("version ID", &request.version_id))?;
-    let bucket = buckets::named(observer, &request.bucket).await?;
-    if observer.store().discard_version(&bucket, &key, &id).await? {
+    let bucket = buckets::named(context, &request.bucket).await?;
+    if context.store().discard_version(&bucket, &key, &id).await? {
         tracing::warn!(bucket = %bucket.name, key = request.key, version = %id, "an operator discarded a corrupt version");
         return Ok(to_json(&()));
     }
@@ -46,5 +46,5 @@ pub(super) async fn discard(observer: &Observer, actor: &Actor, body: &[u8]) -> 
          `trellis status` names the corrupt versions",
         request.key
     );
-    Err(refused(StatusCode::CONFLICT, message))
+    Err(admin_error(StatusCode::CONFLICT, message))
 }

@@ -13,8 +13,8 @@ use trellis_s3api::settings::exposure::rejects_public_policies;
 use trellis_s3api::store::{ObjectStore, Origin};
 
 use super::to_json;
-use crate::refusal::{Refused, refused};
-use crate::status::observer::Observer;
+use crate::error::{AdminError, admin_error};
+use crate::status::context::AdminContext;
 
 /// Documents of a bucket. In a request, an empty string removes a document, and an omitted one stays unchanged.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -81,50 +81,50 @@ impl Documents {
     }
 }
 
-pub async fn show(observer: &Observer, bucket: &BucketInfo) -> Result<Bytes, Refused> {
-    let settings = observer.store().settings_now(bucket).await?;
+pub(crate) async fn show(context: &AdminContext, bucket: &BucketInfo) -> Result<Bytes, AdminError> {
+    let settings = context.store().settings_now(bucket).await?;
     Ok(to_json(&BucketDocuments {
         documents: Documents::from_fn(|kind| settings.get(kind.setting()).map(str::to_owned)),
         policy_keys: keys_in_policy(bucket, &settings).into_iter().map(|key| key.0).collect(),
         rejects_public_policies: rejects_public_policies(bucket, &settings),
         policy_warnings: policy_warnings(bucket, &settings),
-        lifecycle_paused: observer.store().is_lifecycle_paused(bucket).await?,
+        lifecycle_paused: context.store().is_lifecycle_paused(bucket).await?,
     }))
 }
 
 #[boxed]
 pub(super) async fn confirm_lifecycle(
-    observer: &Observer,
+    context: &AdminContext,
     bucket: &BucketInfo,
     reviewed: ConfirmLifecycle,
-) -> Result<Bytes, Refused> {
-    let confirmed = observer.store().confirm_lifecycle(bucket, reviewed.lifecycle).await;
+) -> Result<Bytes, AdminError> {
+    let confirmed = context.store().confirm_lifecycle(bucket, reviewed.lifecycle).await;
     if confirmed == Err(StoreError::PreconditionFailed) {
         let message = format!(
             "the lifecycle rules of bucket {} differ from those that were reviewed; review them again",
             bucket.name
         );
-        return Err(refused(StatusCode::CONFLICT, message));
+        return Err(admin_error(StatusCode::CONFLICT, message));
     }
     confirmed?;
-    show(observer, bucket).await
+    show(context, bucket).await
 }
 
 /// Changes all documents atomically, so that a website is never served without the policy that restricts it.
 #[boxed]
-pub(super) async fn set(observer: &Observer, bucket: &BucketInfo, new: Documents) -> Result<Bytes, Refused> {
-    let store = observer.store();
+pub(super) async fn set(context: &AdminContext, bucket: &BucketInfo, new: Documents) -> Result<Bytes, AdminError> {
+    let store = context.store();
     let settings = store.settings_now(bucket).await?;
     let mut change = SettingsChange::new();
     for (kind, text) in new.present() {
         let text = (!text.is_empty()).then_some(text);
         let part = kind.change(store, bucket, &settings, text).await;
-        change.extend(part.map_err(|error| refused(error.status, format!("{}: {error}", kind.setting().name())))?);
+        change.extend(part.map_err(|error| admin_error(error.status, format!("{}: {error}", kind.setting().name())))?);
     }
     let origin = Origin {
         caller: bucket.owner.clone(),
         invocation: None,
     };
     store.change_settings(&origin, bucket, change).await?;
-    show(observer, bucket).await
+    show(context, bucket).await
 }

@@ -8,8 +8,8 @@ use trellis_s3api::settings::exposure::{PublicThrough, blocks_public_access, hon
 use trellis_store::{PublicObjects, RightChange};
 
 use super::{buckets, to_json};
-use crate::refusal::{Refused, refused};
-use crate::status::observer::Observer;
+use crate::error::{AdminError, admin_error};
+use crate::status::context::AdminContext;
 
 /// Everything that makes a bucket or its objects public.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,49 +56,49 @@ impl Exposure {
 }
 
 /// The error for a bucket that is to become public while its public access block is on.
-pub fn blocked(bucket: &str) -> String {
+pub fn public_access_blocked_message(bucket: &str) -> String {
     format!(
         "bucket {bucket} cannot be made public while its public access block is on; remove the block with \
          `trellis bucket allow {bucket} --everyone --read --unblock-public-access` or `aws s3api delete-public-access-block`"
     )
 }
 
-pub async fn show(observer: &Observer, bucket: &BucketInfo) -> Result<Bytes, Refused> {
-    Ok(to_json(&exposure(observer, bucket).await?))
+pub(crate) async fn show(context: &AdminContext, bucket: &BucketInfo) -> Result<Bytes, AdminError> {
+    Ok(to_json(&exposure(context, bucket).await?))
 }
 
 /// Grants or revokes the read permission for everyone. It is revoked even if the bucket stays public for another reason.
 pub(super) async fn change_permission(
-    observer: &Observer,
+    context: &AdminContext,
     bucket: &BucketInfo,
     change: RightChange,
-) -> Result<Bytes, Refused> {
-    let (store, name) = (observer.store(), bucket.name.as_str());
+) -> Result<Bytes, AdminError> {
+    let (store, name) = (context.store(), bucket.name.as_str());
     if change == RightChange::AllowRead && blocks_public_access(bucket, &*store.settings_now(bucket).await?) {
-        return Err(refused(StatusCode::CONFLICT, blocked(name)));
+        return Err(admin_error(StatusCode::CONFLICT, public_access_blocked_message(name)));
     }
     let everyone = AccessKey(EVERYONE.to_owned());
     let changed = store.change_right(&bucket.name, &everyone, change).await?;
     if change == RightChange::DenyAll
-        && let Some(obstacles) = exposure(observer, &changed).await?.obstacles(name)
+        && let Some(obstacles) = exposure(context, &changed).await?.obstacles(name)
     {
         let message = match bucket.is_public() {
             true => format!("the read permission for everyone was revoked, but {obstacles}"),
             false => obstacles,
         };
-        return Err(refused(StatusCode::CONFLICT, message));
+        return Err(admin_error(StatusCode::CONFLICT, message));
     }
-    Ok(to_json(&buckets::describe(observer, &changed).await?))
+    Ok(to_json(&buckets::describe(context, &changed).await?))
 }
 
 /// Turns all settings of the public access block on or off.
-pub(super) async fn set_block(observer: &Observer, bucket: &BucketInfo, blocks: bool) -> Result<Bytes, Refused> {
-    observer.store().block_public_access(bucket, blocks).await?;
-    Ok(to_json(&buckets::describe(observer, bucket).await?))
+pub(super) async fn set_block(context: &AdminContext, bucket: &BucketInfo, blocks: bool) -> Result<Bytes, AdminError> {
+    context.store().block_public_access(bucket, blocks).await?;
+    Ok(to_json(&buckets::describe(context, bucket).await?))
 }
 
-async fn exposure(observer: &Observer, bucket: &BucketInfo) -> Result<Exposure, Refused> {
-    let store = observer.store();
+async fn exposure(context: &AdminContext, bucket: &BucketInfo) -> Result<Exposure, AdminError> {
+    let store = context.store();
     let settings = store.settings_now(bucket).await?;
     let objects = match honors_public_acls(bucket, &settings) {
         true => store.find_public_object(bucket).await?,

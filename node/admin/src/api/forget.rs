@@ -1,4 +1,4 @@
-//! `trellis node forget`: a node that has no part in the cluster any more leaves the lists of all nodes.
+//! `trellis node forget`: removes a node that no longer has a role from every node's list of known nodes.
 
 use std::collections::BTreeSet;
 
@@ -8,10 +8,10 @@ use trellis_cluster::folder::NodeName;
 use trellis_cluster::in_use;
 use trellis_spec::layout::{Knowledge, Layout};
 
+use crate::error::{AdminError, admin_error};
 use crate::layout::{StagedError, find, short};
-use crate::refusal::{Refused, refused};
+use crate::status::context::AdminContext;
 use crate::status::no_role::NoRole;
-use crate::status::observer::Observer;
 
 /// A request to remove a node from the list of known nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,25 +34,29 @@ pub struct ForgottenNode {
     pub keep_folders: bool,
 }
 
-/// Has all nodes forget one that no layout in use names and that does not run.
-pub(super) async fn forget(observer: &Observer, ForgetNode { node }: ForgetNode) -> Result<ForgottenNode, Refused> {
-    let layouts = observer.layouts();
+/// Makes all nodes forget a node. The node must be disconnected, and no active layout may include it.
+pub(super) async fn forget(
+    context: &AdminContext,
+    ForgetNode { node }: ForgetNode,
+) -> Result<ForgottenNode, AdminError> {
+    let layouts = context.layouts();
     let knowledge = &layouts.peer.knowledge;
-    let name = find_node(observer, knowledge, &node)?;
-    if let Some(why) = why_not(observer, knowledge, name) {
-        return Err(refused(StatusCode::CONFLICT, why));
+    let name = find_node(context, knowledge, &node)?;
+    if let Some(why) = blocking_reason(context, knowledge, name) {
+        return Err(admin_error(StatusCode::CONFLICT, why));
     }
-    let was_known = observer.membership().forget(name).await;
+    let was_known = context.membership().forget(name).await;
     Ok(ForgottenNode {
         id: name.to_string(),
-        was_known: was_known.map_err(|full| refused(StatusCode::CONFLICT, full.to_string()))?,
+        was_known: was_known.map_err(|full| admin_error(StatusCode::CONFLICT, full.to_string()))?,
         keep_folders: NoRole::of(knowledge, name.id()) == Some(NoRole::Kept),
     })
 }
 
-/// Those that are listed come first: who looks at the list cannot know of others.
-fn find_node(observer: &Observer, knowledge: &Knowledge, prefix: &str) -> Result<NodeName, Refused> {
-    let membership = observer.membership();
+/// Resolves an ID prefix. Listed nodes take precedence over former ones, because the operator chose the prefix from the
+/// list.
+fn find_node(context: &AdminContext, knowledge: &Knowledge, prefix: &str) -> Result<NodeName, AdminError> {
+    let membership = context.membership();
     let members = |layout: &Layout| layout.members.iter().map(NodeName::of).collect::<Vec<_>>();
     let mut listed: BTreeSet<NodeName> = in_use(knowledge).flat_map(members).collect();
     listed.extend(membership.known().into_iter().map(|known| known.name));
@@ -69,35 +73,35 @@ fn find_node(observer: &Observer, knowledge: &Knowledge, prefix: &str) -> Result
         } else {
             error.to_string()
         };
-        refused(StatusCode::BAD_REQUEST, message)
+        admin_error(StatusCode::BAD_REQUEST, message)
     })
 }
 
-/// What has to be done before the node can be forgotten.
-fn why_not(observer: &Observer, knowledge: &Knowledge, name: NodeName) -> Option<String> {
+/// Why the node cannot be forgotten yet, and the next step. `None` if it can be forgotten.
+fn blocking_reason(context: &AdminContext, knowledge: &Knowledge, name: NodeName) -> Option<String> {
     let id = short(&name);
-    let names_it = |layout: &Layout| layout.member(name.id()).is_some();
-    if name == observer.membership().mine().name {
+    let includes_node = |layout: &Layout| layout.member(name.id()).is_some();
+    if name == context.membership().mine().name {
         return Some(format!(
             "node {id} cannot forget itself. To remove it from the cluster, run `trellis layout remove {id}`, \
              `trellis layout preview` and `trellis layout apply --wait`; then stop it, and run \
              `trellis node forget {id}` on another node"
         ));
     }
-    if knowledge.newest().is_some_and(names_it) {
+    if knowledge.newest().is_some_and(includes_node) {
         return Some(format!(
             "node {id} still has a role in the layout. First run `trellis node replace {id} NEW` to replace it, or \
              `trellis layout remove {id}` to remove it; then run `trellis layout preview` and \
              `trellis layout apply --wait`"
         ));
     }
-    if in_use(knowledge).any(names_it) {
+    if in_use(knowledge).any(includes_node) {
         return Some(format!(
             "node {id} was removed from the layout, but data is still being migrated; wait until \
              `trellis layout history` shows no migration in progress"
         ));
     }
-    observer.is_connected(name.key).then(|| {
+    context.is_connected(name.key).then(|| {
         format!(
             "node {id} is connected and would rejoin immediately; stop it first, and make sure that it does not restart"
         )

@@ -1,17 +1,18 @@
-//! Access keys that come from another store, so that its clients go on with what they have.
+//! Imports access keys from another S3 service, so that its clients can keep their credentials.
 
 use bytes::Bytes;
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use trellis_s3api::bucket::{AccessKey, Secret};
-use trellis_store::{Imported, NewKey};
+use trellis_store::{ImportOutcome, NewKey};
 
 use super::{check_key_name, to_json};
-use crate::refusal::{Refused, refused};
+use crate::error::{AdminError, admin_error};
 use crate::status::NewKeyName;
-use crate::status::observer::Observer;
+use crate::status::context::AdminContext;
 
-/// What other stores give out: MinIO from 3 and 8 characters on, AWS 20 and 40, Garage 26 and 64.
+/// The limits cover the IDs and secrets of other services: at least 3 and 8 characters in MinIO, 20 and 40 in AWS, and
+/// 26 and 64 in Garage.
 const ID_CHARS: std::ops::RangeInclusive<usize> = 3..=128;
 const SECRET_CHARS: std::ops::RangeInclusive<usize> = 8..=128;
 
@@ -61,14 +62,14 @@ pub struct ImportedSecret {
     pub secret: String,
 }
 
-/// Changes nothing. Fails if the ID is that of a deleted key.
+/// Compares an ID and a secret with the existing keys, without changing any. Fails if the ID is that of a deleted key.
 pub(super) async fn check_import(
-    observer: &Observer,
+    context: &AdminContext,
     ImportCheck { id, secret }: ImportCheck,
-) -> Result<Bytes, Refused> {
+) -> Result<Bytes, AdminError> {
     let valid = check_key_id(&id).and_then(|()| check_key_secret(&secret));
-    valid.map_err(|message| refused(StatusCode::BAD_REQUEST, message))?;
-    let (store, id, secret) = (observer.store(), AccessKey(id), Secret(secret));
+    valid.map_err(|message| admin_error(StatusCode::BAD_REQUEST, message))?;
+    let (store, id, secret) = (context.store(), AccessKey(id), Secret(secret));
     let key = NewKey { id, secret };
     if !store.is_key_id_used(&key.id).await? {
         return Ok(to_json(&ImportState::New));
@@ -81,28 +82,28 @@ pub(super) async fn check_import(
                 "the access key {} was deleted, and its ID cannot be reused; choose another ID",
                 key.id
             );
-            Err(refused(StatusCode::CONFLICT, message))
+            Err(admin_error(StatusCode::CONFLICT, message))
         }
     }
 }
 
-pub(super) async fn import_secret(observer: &Observer, id: &str, new: ImportedSecret) -> Result<Bytes, Refused> {
-    check_key_secret(&new.secret).map_err(|message| refused(StatusCode::BAD_REQUEST, message))?;
-    Ok(to_json(&observer.store().import_secret(id, &Secret(new.secret)).await?))
+pub(super) async fn import_secret(context: &AdminContext, id: &str, new: ImportedSecret) -> Result<Bytes, AdminError> {
+    check_key_secret(&new.secret).map_err(|message| admin_error(StatusCode::BAD_REQUEST, message))?;
+    Ok(to_json(&context.store().import_secret(id, &Secret(new.secret)).await?))
 }
 
-/// Creates it. A key that is there already, or was deleted, is not changed.
-pub(super) async fn import(observer: &Observer, new: NewImportedKey) -> Result<Bytes, Refused> {
-    check(&new).map_err(|message| refused(StatusCode::BAD_REQUEST, message))?;
+/// Creates the key. Fails without a change if the ID belongs to an existing or a deleted key.
+pub(super) async fn import(context: &AdminContext, new: NewImportedKey) -> Result<Bytes, AdminError> {
+    check(&new).map_err(|message| admin_error(StatusCode::BAD_REQUEST, message))?;
     check_key_name(&new.key.name)?;
     let NewImportedKey { id, secret, key } = new;
-    let halves = NewKey {
+    let credentials = NewKey {
         id: AccessKey(id.clone()),
         secret: Secret(secret),
     };
-    let store = observer.store();
-    match store.import_key(&key.name, &halves).await? {
-        Imported::Created => {
+    let store = context.store();
+    match store.import_key(&key.name, &credentials).await? {
+        ImportOutcome::Created => {
             if !key.creates_buckets {
                 store.let_create_buckets(&id, false).await?;
             }
@@ -111,11 +112,11 @@ pub(super) async fn import(observer: &Observer, new: NewImportedKey) -> Result<B
             }
             Ok(to_json(&id))
         }
-        Imported::Known => {
+        ImportOutcome::Known => {
             let message = format!(
                 "the access key {id} already exists or was deleted, and the ID of a deleted key cannot be reused; nothing was changed"
             );
-            Err(refused(StatusCode::CONFLICT, message))
+            Err(admin_error(StatusCode::CONFLICT, message))
         }
     }
 }
@@ -126,8 +127,8 @@ fn check(new: &NewImportedKey) -> Result<(), String> {
 
 /// Validates an access key ID, which appears in headers, queries and policies.
 pub fn check_key_id(id: &str) -> Result<(), String> {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.@+".contains(c);
-    if !ID_CHARS.contains(&id.len()) || !id.chars().all(is_plain) {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.@+".contains(c);
+    if !ID_CHARS.contains(&id.len()) || !id.chars().all(is_allowed) {
         return Err("an access key ID must have 3 to 128 letters, digits or characters of `-_.@+`".to_owned());
     }
     Ok(())
@@ -146,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_of_other_stores_are_taken_and_others_refused() {
+    fn keys_of_other_s3_services_are_accepted_and_malformed_ones_rejected() {
         let check = |id: &str, secret: &str| {
             let key = NewKeyName {
                 name: String::new(),

@@ -3,7 +3,7 @@
 use hyper::StatusCode;
 use trellis_store::{KeyError, KeySummary};
 
-use crate::refusal::{Refused, refused};
+use crate::error::{AdminError, admin_error};
 
 /// The keys that `wanted` refers to. `bucket_id` is the bucket that the request is about, if there is one.
 ///
@@ -27,7 +27,7 @@ pub(super) fn find<'k>(
     keys: &'k [KeySummary],
     wanted: &str,
     bucket_id: Option<&str>,
-) -> Result<&'k KeySummary, Refused> {
+) -> Result<&'k KeySummary, AdminError> {
     match matching(keys, wanted, bucket_id).as_slice() {
         [key] => Ok(key),
         [] => Err(KeyError::NoSuchKey(wanted.to_owned()).into()),
@@ -37,7 +37,7 @@ pub(super) fn find<'k>(
                 "several access keys are named {wanted}: {}; use one of these IDs",
                 ids.join(", ")
             );
-            Err(refused(StatusCode::CONFLICT, message))
+            Err(admin_error(StatusCode::CONFLICT, message))
         }
     }
 }
@@ -47,7 +47,7 @@ pub(super) fn find_for_owner<'k>(
     keys: &'k [KeySummary],
     wanted: &str,
     bucket_id: &str,
-) -> Result<&'k KeySummary, Refused> {
+) -> Result<&'k KeySummary, AdminError> {
     let mut own = keys.iter().filter(|key| key.has_name_in(bucket_id, wanted));
     match (own.next(), own.next()) {
         (Some(key), None) if !wanted.is_empty() && keys.iter().all(|other| other.id != wanted) => Ok(key),
@@ -75,8 +75,8 @@ mod tests {
         }
     }
 
-    fn id(found: Result<&KeySummary, Refused>) -> Result<&str, u16> {
-        found.map(|key| key.id.as_str()).map_err(|refused| refused.status)
+    fn id(found: Result<&KeySummary, AdminError>) -> Result<&str, u16> {
+        found.map(|key| key.id.as_str()).map_err(|error| error.status)
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Who asks, as they are told it.
+//! The `/v1/me` route: the identity and permissions of the caller.
 
 use serde::{Deserialize, Serialize};
 use trellis_s3api::bucket::{Access, AccessKey, BucketInfo, Caller, access};
@@ -6,7 +6,7 @@ use trellis_s3api::error::StoreError;
 use trellis_store::KeySummary;
 
 use super::tokens::{Scope, TokenSummary};
-use crate::status::observer::Observer;
+use crate::status::context::AdminContext;
 
 /// The identity and permissions of the caller.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,18 +50,18 @@ pub struct MyBucket {
 }
 
 impl Me {
-    /// Who uses the socket in the data folder.
-    pub(crate) fn of_the_socket() -> Me {
+    /// The identity of a caller on the admin socket.
+    pub(crate) fn of_socket() -> Me {
         Me {
             operator: true,
             ..Me::default()
         }
     }
 
-    /// The holder of a token.
-    pub(crate) fn of_token(observer: &Observer, token: TokenSummary) -> Me {
+    /// The identity of a caller with a token.
+    pub(crate) fn of_token(context: &AdminContext, token: TokenSummary) -> Me {
         Me {
-            s3: observer.s3().to_owned(),
+            s3: context.s3().to_owned(),
             name: token.name,
             operator: token.scope == Scope::All,
             creates_buckets: token.scope != Scope::Read,
@@ -71,10 +71,10 @@ impl Me {
         }
     }
 
-    /// The holder of an access key.
-    pub(crate) async fn of_key(observer: &Observer, key: KeySummary) -> Result<Me, StoreError> {
+    /// The identity of a caller with an access key.
+    pub(crate) async fn of_key(context: &AdminContext, key: KeySummary) -> Result<Me, StoreError> {
         let id = AccessKey(key.id);
-        let buckets = observer.store().buckets_of(&id).await?;
+        let buckets = context.store().buckets_of(&id).await?;
         let caller = Caller::Key(id.clone());
         Ok(Me {
             buckets: buckets.iter().map(|bucket| my_bucket(&caller, bucket)).collect(),
@@ -84,7 +84,7 @@ impl Me {
             scope: None,
             creates_buckets: key.creates_buckets,
             ends_ms: key.ends_ms,
-            s3: observer.s3().to_owned(),
+            s3: context.s3().to_owned(),
         })
     }
 }

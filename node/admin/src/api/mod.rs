@@ -1,4 +1,7 @@
-//! The admin API's routes: what operators ask, answered by the object store and the [`Observer`].
+//! The router of the admin API, and the server on the admin socket.
+//!
+//! [`route`] does not authenticate. It is called only for the admin socket, for operator keys, and for tokens whose
+//! scope covers the request. All other access keys go through [`owners::route`].
 
 pub(crate) mod actor;
 mod bucket_keys;
@@ -48,34 +51,34 @@ use trellis_s3api::portal::BODY_MAX_BYTES;
 use trellis_spec::layout::Layout;
 use trellis_store::KeyRights;
 
+use crate::error::{AdminError, admin_error};
 use crate::layout;
-use crate::refusal::{Refused, refused};
 use crate::socket::{self, SOCKET_FILE, SocketError};
-use crate::status::observer::Observer;
+use crate::status::context::AdminContext;
 use crate::status::workers::{cluster_workers, workers};
-use crate::status::{KeySecret, NewInvitation, NewKeyEnd, NewKeyName, NewKeyRights, NewNode, Printed};
+use crate::status::{InvitationResponse, KeySecret, NewInvitation, NewKeyEnd, NewKeyName, NewKeyRights, NewNode};
 use actor::Actor;
 use forget::forget;
 use import::{check_import, import, import_secret};
 use me::Me;
 
 const KEY_NAME_MAX_BYTES: usize = 256;
-/// Who asks, of which there are several kinds.
+/// The route that describes the caller. It is handled before the router, because it depends on the kind of caller.
 pub(crate) const ME: &str = "/v1/me";
-/// Objects that are told of which some block is lost.
+/// The maximum number of objects with lost blocks that `/v1/lost` lists.
 const LOST_OBJECTS_MAX: usize = 100_000;
 
-/// The admin API of a node; it ends when this is dropped.
+/// The server on a node's admin socket. Dropping it stops the server.
 pub struct AdminServer {
     socket: PathBuf,
     _stop: DropGuard,
 }
 
-/// Serves the admin API in a data folder whose lock the caller holds.
-pub fn serve(env: &Env, folder: &Path, observer: Observer) -> Result<AdminServer, SocketError> {
+/// Serves the admin API on the socket in a data directory. The caller must hold the directory's lock.
+pub fn serve(env: &Env, folder: &Path, context: AdminContext) -> Result<AdminServer, SocketError> {
     let listener = socket::listen(folder)?;
     let stop = CancellationToken::new();
-    let serving = accept(env.clone(), listener, observer);
+    let serving = accept(env.clone(), listener, context);
     let stopped = stop.clone();
     env.spawner.spawn(
         "admin",
@@ -91,59 +94,59 @@ pub fn serve(env: &Env, folder: &Path, observer: Observer) -> Result<AdminServer
 
 impl Drop for AdminServer {
     fn drop(&mut self) {
-        // One that stays behind is replaced at the next start.
+        // If this fails, the next start replaces the stale socket.
         let _ = socket::remove(&self.socket);
     }
 }
 
-async fn accept(env: Env, listener: UnixListener, observer: Observer) {
-    const RETRY: std::time::Duration = std::time::Duration::from_millis(100);
+async fn accept(env: Env, listener: UnixListener, context: AdminContext) {
+    const ACCEPT_RETRY_DELAY: std::time::Duration = std::time::Duration::from_millis(100);
     loop {
         match listener.accept().await {
             Ok((stream, _)) if socket::is_operator(&stream) => {
-                let connection = connection(stream, observer.clone());
+                let connection = connection(stream, context.clone());
                 env.spawner.spawn("admin", Box::pin(connection));
             }
             Ok(_) => tracing::warn!("rejected a connection to the admin socket from another user"),
-            // The system has no file handles left.
-            Err(_) => env.clock.sleep(RETRY).await,
+            // The process has probably run out of file descriptors.
+            Err(_) => env.clock.sleep(ACCEPT_RETRY_DELAY).await,
         }
     }
 }
 
-async fn connection(stream: UnixStream, observer: Observer) {
+async fn connection(stream: UnixStream, context: AdminContext) {
     let service = service_fn(move |request| {
-        let observer = observer.clone();
-        async move { Ok::<_, Infallible>(respond(&observer, request).await) }
+        let context = context.clone();
+        async move { Ok::<_, Infallible>(respond(&context, request).await) }
     });
-    // What goes wrong on a connection concerns its client alone, who knows.
+    // A connection error affects only this client, which sees it too.
     let _ = http1::Builder::new()
         .serve_connection(TokioIo::new(stream), service)
         .await;
 }
 
-/// Answers who came by the socket, and so may do everything.
-async fn respond(observer: &Observer, request: Request<Incoming>) -> Response<Full<Bytes>> {
+/// Handles a request on the admin socket, whose callers have full access.
+async fn respond(context: &AdminContext, request: Request<Incoming>) -> Response<Full<Bytes>> {
     let (parts, body) = request.into_parts();
-    let answer = async {
+    let result = async {
         let body = Limited::new(body, BODY_MAX_BYTES as usize).collect().await;
-        let body = body.map_err(|error| refused(StatusCode::BAD_REQUEST, error.to_string()))?;
+        let body = body.map_err(|error| admin_error(StatusCode::BAD_REQUEST, error.to_string()))?;
         match (parts.method.as_str(), parts.uri.path()) {
-            ("GET", ME) => Ok(to_json(&Me::of_the_socket())),
+            ("GET", ME) => Ok(to_json(&Me::of_socket())),
             ("GET", openapi::PATH) => Ok(Bytes::from_static(openapi::DOCUMENT.as_bytes())),
-            (_, path) => route(observer, &Actor::Socket, &parts.method, path, &body.to_bytes()).await,
+            (_, path) => route(context, &Actor::Socket, &parts.method, path, &body.to_bytes()).await,
         }
     };
-    response(answer.await).map(Full::new)
+    response(result.await).map(Full::new)
 }
 
-/// What becomes of a request, as an answer.
-pub(crate) fn response(result: Result<Bytes, Refused>) -> Response<Bytes> {
+/// Converts the result of a route to a JSON response.
+pub(crate) fn response(result: Result<Bytes, AdminError>) -> Response<Bytes> {
     let (status, json) = match result {
         Ok(json) => (StatusCode::OK, json),
-        Err(refused) => {
-            let status = StatusCode::from_u16(refused.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-            (status, to_json(&refused))
+        Err(error) => {
+            let status = StatusCode::from_u16(error.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+            (status, to_json(&error))
         }
     };
     let mut response = Response::new(json);
@@ -153,173 +156,175 @@ pub(crate) fn response(result: Result<Bytes, Refused>) -> Response<Bytes> {
     response
 }
 
-/// Answers an operator.
+/// Dispatches a request that has already been authorised.
 #[boxed]
 pub(crate) async fn route(
-    observer: &Observer,
+    context: &AdminContext,
     actor: &Actor,
     method: &Method,
     path: &str,
     body: &[u8],
-) -> Result<Bytes, Refused> {
+) -> Result<Bytes, AdminError> {
     let parts: Vec<&str> = path.trim_start_matches('/').split('/').collect();
-    let bucket = |name| buckets::named(observer, name);
+    let bucket = |name| buckets::named(context, name);
     match (method.clone(), parts.as_slice()) {
-        (Method::GET, ["v1", "status"]) => Ok(to_json(&observer.status().await)),
-        (Method::GET, ["v1", "traffic"]) => Ok(to_json(&traffic::show(observer).await)),
-        (Method::GET, ["v1", "workers"]) => Ok(to_json(&cluster_workers(observer))),
-        (Method::GET, ["v1", "workers", "all"]) => Ok(to_json(&workers(observer))),
+        (Method::GET, ["v1", "status"]) => Ok(to_json(&context.status().await)),
+        (Method::GET, ["v1", "traffic"]) => Ok(to_json(&traffic::show(context).await)),
+        (Method::GET, ["v1", "workers"]) => Ok(to_json(&cluster_workers(context))),
+        (Method::GET, ["v1", "workers", "all"]) => Ok(to_json(&workers(context))),
         (Method::GET, ["v1", "lost"]) => Ok(to_json(
-            &cluster::report_losses(observer.coordinator(), LOST_OBJECTS_MAX).await,
+            &cluster::report_losses(context.coordinator(), LOST_OBJECTS_MAX).await,
         )),
-        (Method::GET, ["v1", "nodes"]) => Ok(to_json(&observer.nodes())),
-        (Method::POST, ["v1", "nodes"]) => connect(observer, read(body)?),
-        (Method::POST, ["v1", "nodes", "forget"]) => Ok(to_json(&forget(observer, read(body)?).await?)),
-        (Method::POST, ["v1", "clock", "confirm"]) => Ok(to_json(&clock::confirm(observer, read(body)?).await?)),
-        (Method::POST, ["v1", "invitations"]) => invite(observer, &read(body)?),
-        (Method::GET, ["v1", "layout"]) => Ok(to_json(&layout::show(observer).await?)),
-        (Method::POST, ["v1", "layout", "staged"]) => Ok(to_json(&layout::stage(observer, read(body)?)?)),
-        (Method::DELETE, ["v1", "layout", "staged"]) => Ok(to_json(&layout::revert(observer)?)),
-        (Method::GET, ["v1", "layout", "preview"]) => Ok(to_json(&layout::preview(observer).await?)),
-        (Method::POST, ["v1", "layout", "check"]) => Ok(to_json(&layout::check(observer, read(body)?).await?)),
-        (Method::POST, ["v1", "layout", "apply"]) => Ok(to_json(&layout::apply(observer, read(body)?).await?)),
+        (Method::GET, ["v1", "nodes"]) => Ok(to_json(&context.nodes())),
+        (Method::POST, ["v1", "nodes"]) => connect(context, read(body)?),
+        (Method::POST, ["v1", "nodes", "forget"]) => Ok(to_json(&forget(context, read(body)?).await?)),
+        (Method::POST, ["v1", "clock", "confirm"]) => Ok(to_json(&clock::confirm(context, read(body)?).await?)),
+        (Method::POST, ["v1", "invitations"]) => invite(context, &read(body)?),
+        (Method::GET, ["v1", "layout"]) => Ok(to_json(&layout::show(context).await?)),
+        (Method::POST, ["v1", "layout", "staged"]) => Ok(to_json(&layout::stage(context, read(body)?)?)),
+        (Method::DELETE, ["v1", "layout", "staged"]) => Ok(to_json(&layout::revert(context)?)),
+        (Method::GET, ["v1", "layout", "preview"]) => Ok(to_json(&layout::preview(context).await?)),
+        (Method::POST, ["v1", "layout", "check"]) => Ok(to_json(&layout::check(context, read(body)?).await?)),
+        (Method::POST, ["v1", "layout", "apply"]) => Ok(to_json(&layout::apply(context, read(body)?).await?)),
         (Method::POST, ["v1", "layout", "force", "preview"]) => {
-            Ok(to_json(&layout::preview_force(observer, read(body)?).await?))
+            Ok(to_json(&layout::preview_force(context, read(body)?).await?))
         }
-        (Method::POST, ["v1", "layout", "force"]) => Ok(to_json(&layout::force(observer, read(body)?).await?)),
-        (Method::GET, ["v1", "layout", "history"]) => Ok(to_json(&layout::history(observer).await?)),
+        (Method::POST, ["v1", "layout", "force"]) => Ok(to_json(&layout::force(context, read(body)?).await?)),
+        (Method::GET, ["v1", "layout", "history"]) => Ok(to_json(&layout::history(context).await?)),
         (Method::POST, ["v1", "repair", "compare"]) => {
-            cluster::compare_now(&copies(observer)?.replica);
+            cluster::compare_now(&storage_coordinator(context)?.replica);
             Ok(to_json(&()))
         }
-        (Method::POST, ["v1", "repair", "discard"]) => discard::discard(observer, actor, body).await,
-        (Method::POST, ["v1", "repair", "reconcile"]) => reconcile(observer),
+        (Method::POST, ["v1", "repair", "discard"]) => discard::discard(context, actor, body).await,
+        (Method::POST, ["v1", "repair", "reconcile"]) => reconcile(context),
         (Method::POST, ["v1", "repair", "scrub"]) => {
-            copies(observer)?.replica.repairs().scrub_now();
+            storage_coordinator(context)?.replica.repairs().scrub_now();
             Ok(to_json(&()))
         }
-        (Method::GET, ["v1", "keys"]) => Ok(to_json(&observer.store().list_effective_keys().await?)),
-        (Method::POST, ["v1", "keys"]) => create_key(observer, actor, read(body)?).await,
-        (Method::POST, ["v1", "keys", "import"]) => import(observer, read(body)?).await,
-        (Method::POST, ["v1", "keys", "import", "check"]) => check_import(observer, read(body)?).await,
+        (Method::GET, ["v1", "keys"]) => Ok(to_json(&context.store().list_effective_keys().await?)),
+        (Method::POST, ["v1", "keys"]) => create_key(context, actor, read(body)?).await,
+        (Method::POST, ["v1", "keys", "import"]) => import(context, read(body)?).await,
+        (Method::POST, ["v1", "keys", "import", "check"]) => check_import(context, read(body)?).await,
         (Method::POST, ["v1", "keys", id, "import-secret"]) => {
-            import_secret(observer, &known_key(observer, id).await?, read(body)?).await
+            import_secret(context, &resolve_key_id(context, id).await?, read(body)?).await
         }
-        (Method::POST, ["v1", "keys", id, "secret"]) => renew_key(observer, &known_key(observer, id).await?).await,
+        (Method::POST, ["v1", "keys", id, "secret"]) => renew_key(context, &resolve_key_id(context, id).await?).await,
         (Method::POST, ["v1", "keys", id, "rights"]) => {
             let new = read(body)?;
-            change_key(observer, &known_key(observer, id).await?, &new).await
+            change_key(context, &resolve_key_id(context, id).await?, &new).await
         }
         (Method::POST, ["v1", "keys", id, "end"]) => {
             let NewKeyEnd { after_s } = read(body)?;
-            let id = known_key(observer, id).await?;
-            Ok(to_json(&observer.store().end_key(&id, after_s).await?))
+            let id = resolve_key_id(context, id).await?;
+            Ok(to_json(&context.store().end_key(&id, after_s).await?))
         }
         (Method::POST, ["v1", "keys", id, "rate"]) => {
             let rate = read(body)?;
-            let id = known_key(observer, id).await?;
-            Ok(to_json(&observer.store().limit_key(&id, rate).await?))
+            let id = resolve_key_id(context, id).await?;
+            Ok(to_json(&context.store().limit_key(&id, rate).await?))
         }
         (Method::POST, ["v1", "keys", id, "detach"]) => {
-            let id = known_key(observer, id).await?;
-            Ok(to_json(&observer.store().detach_key(&id).await?))
+            let id = resolve_key_id(context, id).await?;
+            Ok(to_json(&context.store().detach_key(&id).await?))
         }
         (Method::DELETE, ["v1", "keys", id]) => {
-            let id = known_key(observer, id).await?;
-            observer.store().delete_key(&id).await?;
+            let id = resolve_key_id(context, id).await?;
+            context.store().delete_key(&id).await?;
             Ok(to_json(&()))
         }
-        (Method::GET, ["v1", "permissions"]) => Ok(to_json(&permissions::list(observer).await?)),
-        (Method::GET, ["v1", "tokens"]) => tokens::list(observer).await,
-        (Method::POST, ["v1", "tokens"]) => tokens::create(observer, read(body)?).await,
-        (Method::DELETE, ["v1", "tokens", name]) => tokens::delete(observer, name).await,
-        (Method::GET, ["v1", "secrets"]) => secrets::list(observer).await,
-        (Method::POST, ["v1", "secrets"]) => secrets::create(observer, read(body)?).await,
-        (Method::POST, ["v1", "secrets", name, "rotate"]) => secrets::rotate(observer, name).await,
-        (Method::DELETE, ["v1", "secrets", name]) => secrets::delete(observer, name).await,
-        (Method::GET, ["v1", "webhooks"]) => Ok(webhooks::list(observer)),
-        (Method::GET, ["v1", "webhooks", name, "buckets", bucket, "events"]) => {
-            webhooks::events(observer, name, bucket)
-        }
+        (Method::GET, ["v1", "permissions"]) => Ok(to_json(&permissions::list(context).await?)),
+        (Method::GET, ["v1", "tokens"]) => tokens::list(context).await,
+        (Method::POST, ["v1", "tokens"]) => tokens::create(context, read(body)?).await,
+        (Method::DELETE, ["v1", "tokens", name]) => tokens::delete(context, name).await,
+        (Method::GET, ["v1", "secrets"]) => secrets::list(context).await,
+        (Method::POST, ["v1", "secrets"]) => secrets::create(context, read(body)?).await,
+        (Method::POST, ["v1", "secrets", name, "rotate"]) => secrets::rotate(context, name).await,
+        (Method::DELETE, ["v1", "secrets", name]) => secrets::delete(context, name).await,
+        (Method::GET, ["v1", "webhooks"]) => Ok(webhooks::list(context)),
+        (Method::GET, ["v1", "webhooks", name, "buckets", bucket, "events"]) => webhooks::events(context, name, bucket),
         (Method::DELETE, ["v1", "webhooks", name, "buckets", bucket, "events"]) => {
-            webhooks::drop_events(observer, name, bucket, None).await
+            webhooks::drop_events(context, name, bucket, None).await
         }
         (Method::DELETE, ["v1", "webhooks", name, "buckets", bucket, "events", id]) => {
-            webhooks::drop_events(observer, name, bucket, Some(id)).await
+            webhooks::drop_events(context, name, bucket, Some(id)).await
         }
-        (Method::GET, ["v1", "buckets"]) => buckets::list(observer, |_| true).await,
-        (Method::GET, ["v1", "buckets", name]) => buckets::show(observer, &bucket(name).await?).await,
-        (Method::POST, ["v1", "buckets"]) => buckets::create(observer, read(body)?).await,
-        (Method::POST, ["v1", "buckets", name, "quota"]) => buckets::set_quota(observer, name, read(body)?).await,
-        (Method::DELETE, ["v1", "buckets", name]) => buckets::delete(observer, name).await,
-        (Method::POST, ["v1", "buckets", name, "aliases"]) => buckets::add_alias(observer, name, read(body)?).await,
+        (Method::GET, ["v1", "buckets"]) => buckets::list(context, |_| true).await,
+        (Method::GET, ["v1", "buckets", name]) => buckets::show(context, &bucket(name).await?).await,
+        (Method::POST, ["v1", "buckets"]) => buckets::create(context, read(body)?).await,
+        (Method::POST, ["v1", "buckets", name, "quota"]) => buckets::set_quota(context, name, read(body)?).await,
+        (Method::DELETE, ["v1", "buckets", name]) => buckets::delete(context, name).await,
+        (Method::POST, ["v1", "buckets", name, "aliases"]) => buckets::add_alias(context, name, read(body)?).await,
         (Method::DELETE, ["v1", "buckets", name, "aliases", alias]) => {
-            buckets::remove_alias(observer, name, alias).await
+            buckets::remove_alias(context, name, alias).await
         }
-        (Method::GET, ["v1", "buckets", name, "documents"]) => documents::show(observer, &bucket(name).await?).await,
+        (Method::GET, ["v1", "buckets", name, "documents"]) => documents::show(context, &bucket(name).await?).await,
         (Method::POST, ["v1", "buckets", name, "documents"]) => {
-            documents::set(observer, &bucket(name).await?, read(body)?).await
+            documents::set(context, &bucket(name).await?, read(body)?).await
         }
         (Method::POST, ["v1", "buckets", name, "confirm-lifecycle"]) => {
-            documents::confirm_lifecycle(observer, &bucket(name).await?, read(body)?).await
+            documents::confirm_lifecycle(context, &bucket(name).await?, read(body)?).await
         }
         (Method::POST, ["v1", "buckets", name, "consistency"]) => {
-            consistency::set(observer, &bucket(name).await?, read(body)?).await
+            consistency::set(context, &bucket(name).await?, read(body)?).await
         }
         (Method::POST, ["v1", "buckets", name, "purge"]) => {
-            purge::purge(observer, actor, &bucket(name).await?, body).await
+            purge::purge(context, actor, &bucket(name).await?, body).await
         }
         (Method::POST, ["v1", "buckets", name, "versioning"]) => {
-            versioning::set(observer, &bucket(name).await?, read(body)?).await
+            versioning::set(context, &bucket(name).await?, read(body)?).await
         }
         (Method::POST, ["v1", "buckets", name, "object-lock"]) => {
-            versioning::set_lock(observer, &bucket(name).await?, read(body)?).await
+            versioning::set_lock(context, &bucket(name).await?, read(body)?).await
         }
         (Method::POST, ["v1", "buckets", name, "restore"]) => {
-            versioning::restore(observer, &bucket(name).await?, read(body)?).await
+            versioning::restore(context, &bucket(name).await?, read(body)?).await
         }
         (Method::POST, ["v1", "buckets", name, "search"]) => {
-            search::page(observer, &bucket(name).await?, read(body)?).await
+            search::page(context, &bucket(name).await?, read(body)?).await
         }
-        (Method::GET, ["v1", "buckets", name, "shards"]) => shards::show(observer, &bucket(name).await?).await,
+        (Method::GET, ["v1", "buckets", name, "shards"]) => shards::show(context, &bucket(name).await?).await,
         (Method::POST, ["v1", "buckets", name, "shards", "split"]) => {
-            shards::split(observer, actor, &bucket(name).await?, body).await
+            shards::split(context, actor, &bucket(name).await?, body).await
         }
         (Method::POST, ["v1", "buckets", name, "shards", "merge"]) => {
-            shards::merge(observer, actor, &bucket(name).await?, body).await
+            shards::merge(context, actor, &bucket(name).await?, body).await
         }
-        (Method::GET, ["v1", "buckets", name, "exposure"]) => exposure::show(observer, &bucket(name).await?).await,
+        (Method::GET, ["v1", "buckets", name, "exposure"]) => exposure::show(context, &bucket(name).await?).await,
         (Method::POST, ["v1", "buckets", name, "public-access-block"]) => {
-            exposure::set_block(observer, &bucket(name).await?, true).await
+            exposure::set_block(context, &bucket(name).await?, true).await
         }
         (Method::DELETE, ["v1", "buckets", name, "public-access-block"]) => {
-            exposure::set_block(observer, &bucket(name).await?, false).await
+            exposure::set_block(context, &bucket(name).await?, false).await
         }
         (Method::POST, ["v1", "buckets", name, "rights"]) => {
-            bucket_keys::change_right(observer, actor, &bucket(name).await?, &read(body)?).await
+            bucket_keys::change_right(context, actor, &bucket(name).await?, &read(body)?).await
         }
         (Method::POST, ["v1", "buckets", name, "keys"]) => {
-            bucket_keys::create(observer, actor, &bucket(name).await?, read(body)?).await
+            bucket_keys::create(context, actor, &bucket(name).await?, read(body)?).await
         }
         (Method::DELETE, ["v1", "buckets", name, "keys", key]) => {
-            bucket_keys::delete(observer, actor, &bucket(name).await?, &decoded(key)).await
+            bucket_keys::delete(context, actor, &bucket(name).await?, &percent_decode(key)).await
         }
-        (method, _) => Err(refused(StatusCode::NOT_FOUND, format!("there is no {method} {path}"))),
+        (method, _) => Err(admin_error(
+            StatusCode::NOT_FOUND,
+            format!("there is no {method} {path}"),
+        )),
     }
 }
 
-fn reconcile(observer: &Observer) -> Result<Bytes, Refused> {
-    if observer.coordinator().recovery.request() {
+fn reconcile(context: &AdminContext) -> Result<Bytes, AdminError> {
+    if context.coordinator().recovery.request() {
         return Ok(to_json(&()));
     }
     let message = "no layout of this cluster was forced, so there is nothing to reconcile; to check this node's data, run \
                    `trellis repair compare`";
-    Err(refused(StatusCode::CONFLICT, message.to_owned()))
+    Err(admin_error(StatusCode::CONFLICT, message.to_owned()))
 }
 
-/// Who waits for a run that has nothing to do waits forever.
-fn copies(observer: &Observer) -> Result<&Arc<Coordinator>, Refused> {
-    let coordinator = observer.coordinator();
+/// Returns the coordinator, or fails if this node stores no replicas. A repair would have nothing to do on such a node,
+/// and a client that waits for it would wait forever.
+fn storage_coordinator(context: &AdminContext) -> Result<&Arc<Coordinator>, AdminError> {
+    let coordinator = context.coordinator();
     let known = coordinator.layouts().now();
     let newest = known.peer.knowledge.newest();
     let holds = |layout: &Layout| {
@@ -332,37 +337,37 @@ fn copies(observer: &Observer) -> Result<&Arc<Coordinator>, Refused> {
     } else {
         let message = "this node stores no replicas in the current layout; run the command on a storage node \
                        (see `trellis node list`)";
-        Err(refused(StatusCode::CONFLICT, message.to_owned()))
+        Err(admin_error(StatusCode::CONFLICT, message.to_owned()))
     }
 }
 
-fn connect(observer: &Observer, new: NewNode) -> Result<Bytes, Refused> {
+fn connect(context: &AdminContext, new: NewNode) -> Result<Bytes, AdminError> {
     let NewNode { id, address } = new.clone();
-    let introduced = observer.membership().introduce(Hint { name: id, address });
-    introduced.map_err(|error| refused(StatusCode::BAD_REQUEST, error.to_string()))?;
+    let introduced = context.membership().introduce(Hint { name: id, address });
+    introduced.map_err(|error| admin_error(StatusCode::BAD_REQUEST, error.to_string()))?;
     Ok(to_json(&new))
 }
 
-fn invite(observer: &Observer, new: &NewInvitation) -> Result<Bytes, Refused> {
-    let addresses = observer.membership().mine().addresses;
+fn invite(context: &AdminContext, new: &NewInvitation) -> Result<Bytes, AdminError> {
+    let addresses = context.membership().mine().addresses;
     let address = addresses.into_iter().next().ok_or_else(|| {
         let message = "this node has no known address for other nodes to connect to; set `advertise` in the [links] \
                        section of its configuration";
-        refused(StatusCode::CONFLICT, message.to_owned())
+        admin_error(StatusCode::CONFLICT, message.to_owned())
     })?;
-    let given = observer.invitations().give(address, new.machines, new.valid_s);
-    let invitation = given.map_err(|error| refused(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))?;
+    let issued = context.invitations().give(address, new.machines, new.valid_s);
+    let invitation = issued.map_err(|error| admin_error(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))?;
     let invitation = invitation.to_string();
-    Ok(to_json(&Printed { invitation }))
+    Ok(to_json(&InvitationResponse { invitation }))
 }
 
-async fn create_key(observer: &Observer, actor: &Actor, new: NewKeyName) -> Result<Bytes, Refused> {
+async fn create_key(context: &AdminContext, actor: &Actor, new: NewKeyName) -> Result<Bytes, AdminError> {
     check_key_name(&new.name)?;
     let rights = KeyRights {
         creates_buckets: new.creates_buckets,
         operator: new.operator,
     };
-    let (store, provenance) = (observer.store(), actor.provenance(None));
+    let (store, provenance) = (context.store(), actor.provenance(None));
     let key = store.create_key_from(&new.name, rights, provenance).await?;
     Ok(to_json(&KeySecret {
         id: key.id.0,
@@ -372,28 +377,28 @@ async fn create_key(observer: &Observer, actor: &Actor, new: NewKeyName) -> Resu
 }
 
 /// Validates the name of an access key.
-pub fn check_key_name(name: &str) -> Result<(), Refused> {
+pub fn check_key_name(name: &str) -> Result<(), AdminError> {
     if name.len() > KEY_NAME_MAX_BYTES || name.chars().any(char::is_control) {
         let message =
             format!("an access key name must have at most {KEY_NAME_MAX_BYTES} bytes and no control characters");
-        return Err(refused(StatusCode::BAD_REQUEST, message));
+        return Err(admin_error(StatusCode::BAD_REQUEST, message));
     }
     Ok(())
 }
 
-/// The key that a part of a path means, by its id or by its name, in which percent coding stands for what paths cannot hold.
-async fn known_key(observer: &Observer, coded: &str) -> Result<String, Refused> {
-    let keys = observer.store().list_keys().await?;
-    Ok(key_names::find(&keys, &decoded(coded), None)?.id.clone())
+/// Returns the ID of the access key that a percent-encoded path segment refers to, by ID or by name.
+async fn resolve_key_id(context: &AdminContext, encoded: &str) -> Result<String, AdminError> {
+    let keys = context.store().list_keys().await?;
+    Ok(key_names::find(&keys, &percent_decode(encoded), None)?.id.clone())
 }
 
-/// A part of a path without its percent coding.
-pub(crate) fn decoded(part: &str) -> Cow<'_, str> {
+/// Percent-decodes a path segment.
+pub(crate) fn percent_decode(part: &str) -> Cow<'_, str> {
     percent_decode_str(part).decode_utf8_lossy()
 }
 
-async fn change_key(observer: &Observer, id: &str, new: &NewKeyRights) -> Result<Bytes, Refused> {
-    let store = observer.store();
+async fn change_key(context: &AdminContext, id: &str, new: &NewKeyRights) -> Result<Bytes, AdminError> {
+    let store = context.store();
     let mut changed = None;
     if let Some(creates_buckets) = new.creates_buckets {
         changed = Some(store.let_create_buckets(id, creates_buckets).await?);
@@ -401,17 +406,17 @@ async fn change_key(observer: &Observer, id: &str, new: &NewKeyRights) -> Result
     if let Some(operator) = new.operator {
         changed = Some(store.let_operate(id, operator).await?);
     }
-    let nothing = || {
-        refused(
+    let no_change_error = || {
+        admin_error(
             StatusCode::BAD_REQUEST,
             "specify `creates_buckets`, `operator`, or both".to_owned(),
         )
     };
-    Ok(to_json(&changed.ok_or_else(nothing)?))
+    Ok(to_json(&changed.ok_or_else(no_change_error)?))
 }
 
-async fn renew_key(observer: &Observer, id: &str) -> Result<Bytes, Refused> {
-    let (key, secret) = observer.store().renew_key(id).await?;
+async fn renew_key(context: &AdminContext, id: &str) -> Result<Bytes, AdminError> {
+    let (key, secret) = context.store().renew_key(id).await?;
     Ok(to_json(&KeySecret {
         id: key.id,
         name: key.name,
@@ -419,8 +424,8 @@ async fn renew_key(observer: &Observer, id: &str) -> Result<Bytes, Refused> {
     }))
 }
 
-pub(crate) fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refused> {
-    serde_json::from_slice(body).map_err(|error| refused(StatusCode::BAD_REQUEST, error.to_string()))
+pub(crate) fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, AdminError> {
+    serde_json::from_slice(body).map_err(|error| admin_error(StatusCode::BAD_REQUEST, error.to_string()))
 }
 
 pub(crate) fn to_json(value: &impl Serialize) -> Bytes {

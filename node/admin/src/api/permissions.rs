@@ -7,7 +7,7 @@ use trellis_s3api::bucket::{Access, Action, Caller, EVERYONE, access};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::settings::access::keys_in_policy;
 
-use crate::status::observer::Observer;
+use crate::status::context::AdminContext;
 
 /// The permissions of one access key in one bucket. Public access and access control lists are not included.
 #[derive(Debug, Serialize)]
@@ -28,9 +28,9 @@ pub(super) struct KeyPermission {
 }
 
 /// Lists the permissions of all keys, ordered by bucket.
-pub(super) async fn list(observer: &Observer) -> Result<Vec<KeyPermission>, StoreError> {
+pub(super) async fn list(context: &AdminContext) -> Result<Vec<KeyPermission>, StoreError> {
     let mut permissions = Vec::new();
-    for (bucket, settings) in observer.store().buckets_with_settings(|_| true).await? {
+    for (bucket, settings) in context.store().buckets_with_settings(|_| true).await? {
         let in_policy = keys_in_policy(&bucket, &settings);
         let granted = bucket.grants.iter().map(|grant| &grant.key);
         let keys: BTreeSet<_> = granted.chain([&bucket.owner]).chain(&in_policy).collect();

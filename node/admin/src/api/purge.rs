@@ -27,8 +27,8 @@ use trellis_store::ClusterStore;
 
 use super::actor::Actor;
 use super::{read, to_json};
-use crate::refusal::{Refused, refused};
-use crate::status::observer::Observer;
+use crate::error::{AdminError, admin_error};
+use crate::status::context::AdminContext;
 
 /// Few enough objects that a request ends before the client's timeout, even between distant sites.
 const PAGE_OBJECTS: usize = 256;
@@ -57,24 +57,24 @@ pub struct PurgePage {
 
 #[boxed]
 pub(super) async fn purge(
-    observer: &Observer,
+    context: &AdminContext,
     actor: &Actor,
     bucket: &BucketInfo,
     body: &[u8],
-) -> Result<Bytes, Refused> {
+) -> Result<Bytes, AdminError> {
     if !actor.is_operator() {
         let message = "purging a bucket requires an operator key, or a token with the scope `all`";
-        return Err(refused(StatusCode::FORBIDDEN, message.to_owned()));
+        return Err(admin_error(StatusCode::FORBIDDEN, message.to_owned()));
     }
     let PurgeRequest { id, cursor } = read(body)?;
-    let (store, name) = (observer.store(), &bucket.name);
+    let (store, name) = (context.store(), &bucket.name);
     if id != hex(&bucket.id.0) {
         let message = format!("bucket {name} does not have the ID {id:?}; see `trellis bucket show {name} --json`");
-        return Err(refused(StatusCode::CONFLICT, message));
+        return Err(admin_error(StatusCode::CONFLICT, message));
     }
     let settings = store.settings_now(bucket).await?;
     if !settings.forbids_deletion() {
-        return Err(refused(StatusCode::CONFLICT, not_purgeable(name.as_str())));
+        return Err(admin_error(StatusCode::CONFLICT, not_purgeable_message(name.as_str())));
     }
     let origin = Origin {
         caller: bucket.owner.clone(),
@@ -85,7 +85,7 @@ pub(super) async fn purge(
     if cursor.is_none() {
         let available = store.require_all_shards(bucket).await;
         available.map_err(|error| {
-            explained(
+            with_bucket_state(
                 error.into(),
                 "a shard of the bucket is unavailable, so nothing was deleted",
             )
@@ -94,12 +94,12 @@ pub(super) async fn purge(
     stop_writes(store, &origin, bucket, &settings).await?;
     let page = delete_page(store, &origin, bucket, cursor).await;
     let state = "the bucket is partly purged, and its quota now rejects new objects";
-    Ok(to_json(&page.map_err(|error| explained(error.into(), state))?))
+    Ok(to_json(&page.map_err(|error| with_bucket_state(error.into(), state))?))
 }
 
 /// Prefixes the error with the state in which it leaves the bucket.
-fn explained(error: Refused, state: &str) -> Refused {
-    Refused {
+fn with_bucket_state(error: AdminError, state: &str) -> AdminError {
+    AdminError {
         message: format!("{state}: {}", error.message),
         ..error
     }
@@ -140,7 +140,7 @@ async fn stop_writes(
     origin: &Origin,
     bucket: &BucketInfo,
     settings: &Settings,
-) -> Result<(), Refused> {
+) -> Result<(), AdminError> {
     // Local reads assume that objects never disappear, and new objects or items would keep the bucket from becoming empty.
     let mut change = Consistency::default().change(settings);
     let no_objects = Quota {
@@ -162,7 +162,7 @@ async fn stop_writes(
     checked
 }
 
-async fn require_no_items(store: &ClusterStore, bucket: &BucketInfo) -> Result<(), Refused> {
+async fn require_no_items(store: &ClusterStore, bucket: &BucketInfo) -> Result<(), AdminError> {
     let mut range = KeyRange::default();
     loop {
         let page = store.read_index(bucket, &range, PAGE_OBJECTS).await?;
@@ -172,7 +172,7 @@ async fn require_no_items(store: &ClusterStore, bucket: &BucketInfo) -> Result<(
                  them; delete the items with a K2V client first",
                 bucket.name
             );
-            return Err(refused(StatusCode::CONFLICT, message));
+            return Err(admin_error(StatusCode::CONFLICT, message));
         }
         range.start = page.next;
         if range.start.is_none() {
@@ -182,7 +182,7 @@ async fn require_no_items(store: &ClusterStore, bucket: &BucketInfo) -> Result<(
 }
 
 /// The error for a bucket whose objects clients can delete.
-pub fn not_purgeable(bucket: &str) -> String {
+pub fn not_purgeable_message(bucket: &str) -> String {
     format!(
         "only a content-addressed bucket that does not allow deletion can be purged; empty {bucket} with an S3 client, \
          then run `trellis bucket delete {bucket}`"

@@ -13,8 +13,8 @@ use trellis_s3api::store::search::{FoundObject, Search};
 use trellis_s3api::tags::Tags;
 
 use super::to_json;
-use crate::refusal::{Refused, refused};
-use crate::status::observer::Observer;
+use crate::error::{AdminError, admin_error};
+use crate::status::context::AdminContext;
 
 /// A request for one page of a search.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,8 +58,12 @@ pub struct SearchMatch {
     pub tags: BTreeMap<String, String>,
 }
 
-pub(super) async fn page(observer: &Observer, bucket: &BucketInfo, request: SearchRequest) -> Result<Bytes, Refused> {
-    let invalid = |message: String| refused(StatusCode::BAD_REQUEST, message);
+pub(super) async fn page(
+    context: &AdminContext,
+    bucket: &BucketInfo,
+    request: SearchRequest,
+) -> Result<Bytes, AdminError> {
+    let invalid = |message: String| admin_error(StatusCode::BAD_REQUEST, message);
     let filter = Filter::parse(&request.query).map_err(|error| invalid(error.to_string()))?;
     if request.limit == Some(0) {
         return Err(invalid("the limit must be at least 1".to_owned()));
@@ -72,7 +76,7 @@ pub(super) async fn page(observer: &Observer, bucket: &BucketInfo, request: Sear
             .map_or(PAGE_MAX_ENTRIES, |limit| limit.min(PAGE_MAX_ENTRIES)),
         filter: Some(filter),
     };
-    let page = observer.store().search(bucket, search).await?;
+    let page = context.store().search(bucket, search).await?;
     Ok(to_json(&SearchResults {
         objects: page.objects.into_iter().map(SearchMatch::from).collect(),
         cursor: page.next,

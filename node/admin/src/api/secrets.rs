@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use trellis_store::SecretError;
 
 use super::to_json;
-use crate::Observer;
-use crate::refusal::{Refused, refused};
+use crate::AdminContext;
+use crate::error::{AdminError, admin_error};
 
 /// A request to create an encryption key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,24 +19,24 @@ pub struct NewSecret {
     pub name: String,
 }
 
-pub(super) async fn list(observer: &Observer) -> Result<Bytes, Refused> {
-    Ok(to_json(&observer.store().list_secrets().await?))
+pub(super) async fn list(context: &AdminContext) -> Result<Bytes, AdminError> {
+    Ok(to_json(&context.store().list_secrets().await?))
 }
 
-pub(super) async fn create(observer: &Observer, new: NewSecret) -> Result<Bytes, Refused> {
-    Ok(to_json(&observer.store().create_secret(&new.name).await?))
+pub(super) async fn create(context: &AdminContext, new: NewSecret) -> Result<Bytes, AdminError> {
+    Ok(to_json(&context.store().create_secret(&new.name).await?))
 }
 
-pub(super) async fn rotate(observer: &Observer, name: &str) -> Result<Bytes, Refused> {
-    Ok(to_json(&observer.store().rotate_secret(name).await?))
+pub(super) async fn rotate(context: &AdminContext, name: &str) -> Result<Bytes, AdminError> {
+    Ok(to_json(&context.store().rotate_secret(name).await?))
 }
 
-pub(super) async fn delete(observer: &Observer, name: &str) -> Result<Bytes, Refused> {
-    observer.store().delete_secret(name).await?;
+pub(super) async fn delete(context: &AdminContext, name: &str) -> Result<Bytes, AdminError> {
+    context.store().delete_secret(name).await?;
     Ok(to_json(&()))
 }
 
-impl From<SecretError> for Refused {
+impl From<SecretError> for AdminError {
     fn from(error: SecretError) -> Self {
         let status = match error {
             SecretError::BadName => StatusCode::BAD_REQUEST,
@@ -48,6 +48,6 @@ impl From<SecretError> for Refused {
             | SecretError::ChangedMeanwhile(_) => StatusCode::CONFLICT,
             SecretError::Store(error) => return error.into(),
         };
-        refused(status, error.to_string())
+        admin_error(status, error.to_string())
     }
 }

@@ -10,8 +10,8 @@ use trellis_store::ShardError;
 
 use super::actor::Actor;
 use super::{read, to_json};
-use crate::refusal::{Refused, refused};
-use crate::status::observer::Observer;
+use crate::error::{AdminError, admin_error};
+use crate::status::context::AdminContext;
 
 /// A request to split a shard.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,65 +31,65 @@ pub struct MergeShards {
     pub at: String,
 }
 
-/// The lookup of `bucket` has refreshed the cached map.
-pub async fn show(observer: &Observer, bucket: &BucketInfo) -> Result<Bytes, Refused> {
-    report(observer, &observer.store().cached_shard_map(bucket)).await
+/// Reports the cached shard map, which the lookup of `bucket` has just refreshed.
+pub(crate) async fn show(context: &AdminContext, bucket: &BucketInfo) -> Result<Bytes, AdminError> {
+    report(context, &context.store().cached_shard_map(bucket)).await
 }
 
 pub(super) async fn split(
-    observer: &Observer,
+    context: &AdminContext,
     actor: &Actor,
     bucket: &BucketInfo,
     body: &[u8],
-) -> Result<Bytes, Refused> {
+) -> Result<Bytes, AdminError> {
     require_operator(actor)?;
     let SplitShard { at } = read(body)?;
     let at = at.map(object_key).transpose()?;
-    let started = observer.store().split_shard(bucket, at.as_ref()).await?;
-    report(observer, &started).await
+    let started = context.store().split_shard(bucket, at.as_ref()).await?;
+    report(context, &started).await
 }
 
 pub(super) async fn merge(
-    observer: &Observer,
+    context: &AdminContext,
     actor: &Actor,
     bucket: &BucketInfo,
     body: &[u8],
-) -> Result<Bytes, Refused> {
+) -> Result<Bytes, AdminError> {
     require_operator(actor)?;
     let MergeShards { at } = read(body)?;
-    let started = observer.store().merge_shards(bucket, &object_key(at)?).await?;
-    report(observer, &started).await
+    let started = context.store().merge_shards(bucket, &object_key(at)?).await?;
+    report(context, &started).await
 }
 
-async fn report(observer: &Observer, map: &ShardMap) -> Result<Bytes, Refused> {
-    Ok(to_json(&observer.store().shard_report(map).await?))
+async fn report(context: &AdminContext, map: &ShardMap) -> Result<Bytes, AdminError> {
+    Ok(to_json(&context.store().shard_report(map).await?))
 }
 
 /// A move changes where data is stored, like a layout, so the scope `buckets` does not cover it.
-fn require_operator(actor: &Actor) -> Result<(), Refused> {
+fn require_operator(actor: &Actor) -> Result<(), AdminError> {
     if actor.is_operator() {
         return Ok(());
     }
     let message = "splitting or merging shards requires an operator key, or a token with the scope `all`";
-    Err(refused(StatusCode::FORBIDDEN, message.to_owned()))
+    Err(admin_error(StatusCode::FORBIDDEN, message.to_owned()))
 }
 
-fn object_key(key: String) -> Result<ObjectKey, Refused> {
+fn object_key(key: String) -> Result<ObjectKey, AdminError> {
     ObjectKey::parse(key).map_err(|error| {
         let message = format!("{error}; specify an object key of 1 to {KEY_MAX_BYTES} bytes");
-        refused(StatusCode::BAD_REQUEST, message)
+        admin_error(StatusCode::BAD_REQUEST, message)
     })
 }
 
-impl From<ShardError> for Refused {
+impl From<ShardError> for AdminError {
     fn from(error: ShardError) -> Self {
         match error {
             ShardError::FullyReplicated
             | ShardError::Moving
             | ShardError::BoundaryExists(_)
             | ShardError::TooFewKeys
-            | ShardError::TooManyShards => refused(StatusCode::CONFLICT, error.to_string()),
-            ShardError::NoSuchBoundary(_) => refused(StatusCode::NOT_FOUND, error.to_string()),
+            | ShardError::TooManyShards => admin_error(StatusCode::CONFLICT, error.to_string()),
+            ShardError::NoSuchBoundary(_) => admin_error(StatusCode::NOT_FOUND, error.to_string()),
             ShardError::Store(error) => error.into(),
         }
     }

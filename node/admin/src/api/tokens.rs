@@ -1,4 +1,5 @@
-//! Tokens for programs that use the admin API without an access key. The cluster keeps a hash of each, and knows when it ends.
+//! Bearer tokens, for applications that use the admin API without an access key. The cluster stores the hash, scope and
+//! expiry of each token, but not its secret.
 
 use blake2::{Blake2s256, Digest};
 use bytes::Bytes;
@@ -9,12 +10,12 @@ use trellis_s3api::object::hex;
 use trellis_spec::row::Blob;
 
 use super::to_json;
-use crate::refusal::{Refused, refused};
-use crate::status::observer::Observer;
+use crate::error::{AdminError, admin_error};
+use crate::status::context::AdminContext;
 
-/// The kind of their entries in the cluster.
+/// The kind of the cluster entries that store tokens.
 const KIND: &str = "token";
-/// In front of every token, so that programs which look for secrets find it.
+/// The prefix of every token, by which secret scanners can recognise it.
 const PREFIX: &str = "trellis";
 const SECRET_BYTES: usize = 24;
 const NAME_MAX_BYTES: usize = 64;
@@ -74,9 +75,9 @@ pub struct TokenSecret {
     pub token: String,
 }
 
-/// What the cluster keeps.
+/// The stored form of a token.
 #[derive(Serialize, Deserialize)]
-struct Kept {
+struct StoredToken {
     hash: String,
     scope: Scope,
     created_ms: u64,
@@ -84,7 +85,7 @@ struct Kept {
 }
 
 impl Scope {
-    /// Whether it covers a request.
+    /// Whether this scope permits a request.
     pub(crate) fn covers(self, method: &Method, path: &str) -> bool {
         match self {
             Scope::All => true,
@@ -94,8 +95,8 @@ impl Scope {
     }
 }
 
-impl Kept {
-    fn read(text: &[u8]) -> Option<Kept> {
+impl StoredToken {
+    fn read(text: &[u8]) -> Option<StoredToken> {
         serde_json::from_slice(text).ok()
     }
 
@@ -109,53 +110,53 @@ impl Kept {
     }
 }
 
-/// All tokens, also those that have ended.
-pub(crate) async fn list(observer: &Observer) -> Result<Bytes, Refused> {
-    let entries = observer.store().entries(KIND).await?;
+/// Lists all tokens, including expired ones.
+pub(crate) async fn list(context: &AdminContext) -> Result<Bytes, AdminError> {
+    let entries = context.store().entries(KIND).await?;
     let tokens = entries
         .into_iter()
-        .filter_map(|(name, text)| Some(Kept::read(&text)?.summary(name)));
+        .filter_map(|(name, text)| Some(StoredToken::read(&text)?.summary(name)));
     Ok(to_json(&tokens.collect::<Vec<_>>()))
 }
 
-/// Makes a token; the place of one that has ended can be taken.
-pub(crate) async fn create(observer: &Observer, new: NewToken) -> Result<Bytes, Refused> {
+/// Creates a token. The name of an expired token can be reused.
+pub(crate) async fn create(context: &AdminContext, new: NewToken) -> Result<Bytes, AdminError> {
     let NewToken { name, scope, valid_s } = new;
-    if !is_name(&name) {
+    if !is_valid_name(&name) {
         let rules = format!("the name of a token must have 1 to {NAME_MAX_BYTES} letters, digits, `-` and `_`");
-        return Err(refused(StatusCode::BAD_REQUEST, rules));
+        return Err(admin_error(StatusCode::BAD_REQUEST, rules));
     }
     if !(1..=VALID_MAX_S).contains(&valid_s) {
         let message = "the lifetime of a token must be between one second and ten years";
-        return Err(refused(StatusCode::BAD_REQUEST, message.to_owned()));
+        return Err(admin_error(StatusCode::BAD_REQUEST, message.to_owned()));
     }
-    let (store, now_ms) = (observer.store(), observer.now_ms());
+    let (store, now_ms) = (context.store(), context.now_ms());
     let before = store.entry(KIND, &name).await?;
     let is_in_use = before
         .as_ref()
-        .and_then(|before| Kept::read(&before.text))
-        .is_some_and(|kept| now_ms < kept.ends_ms);
-    let taken = || {
-        refused(
+        .and_then(|before| StoredToken::read(&before.text))
+        .is_some_and(|stored| now_ms < stored.ends_ms);
+    let name_in_use_error = || {
+        admin_error(
             StatusCode::CONFLICT,
             format!("the token {name} already exists; delete it first, or choose another name"),
         )
     };
     if is_in_use {
-        return Err(taken());
+        return Err(name_in_use_error());
     }
-    let secret = observer.random_hex::<SECRET_BYTES>();
+    let secret = context.random_hex::<SECRET_BYTES>();
     let ends_ms = now_ms + valid_s * 1000;
-    let kept = Kept {
+    let stored = StoredToken {
         hash: hash(&secret),
         scope,
         created_ms: now_ms,
         ends_ms,
     };
-    let text = Blob::from(&to_json(&kept)[..]);
+    let text = Blob::from(&to_json(&stored)[..]);
     let before = before.map(|before| before.made_by);
     if !store.change_entry(KIND, &name, before, Some(text)).await? {
-        return Err(taken());
+        return Err(name_in_use_error());
     }
     Ok(to_json(&TokenSecret {
         token: format!("{PREFIX}.{name}.{secret}"),
@@ -165,44 +166,45 @@ pub(crate) async fn create(observer: &Observer, new: NewToken) -> Result<Bytes, 
     }))
 }
 
-/// Deletes a token: it is refused from then on, by all nodes.
-pub(crate) async fn delete(observer: &Observer, name: &str) -> Result<Bytes, Refused> {
-    let store = observer.store();
-    let none = || {
-        refused(
+/// Deletes a token. All nodes reject it from then on.
+pub(crate) async fn delete(context: &AdminContext, name: &str) -> Result<Bytes, AdminError> {
+    let store = context.store();
+    let not_found_error = || {
+        admin_error(
             StatusCode::NOT_FOUND,
             format!("there is no token {name}; run `trellis token list` to see the existing tokens"),
         )
     };
-    let before = store.entry(KIND, name).await?.ok_or_else(none)?;
+    let before = store.entry(KIND, name).await?.ok_or_else(not_found_error)?;
     if !store.change_entry(KIND, name, Some(before.made_by), None).await? {
         let message = "the token was modified concurrently, so nothing was changed; retry the command";
-        return Err(refused(StatusCode::CONFLICT, message.to_owned()));
+        return Err(admin_error(StatusCode::CONFLICT, message.to_owned()));
     }
     Ok(to_json(&()))
 }
 
-/// The token that a request carries, if it is one of ours and has not ended.
-pub(crate) async fn find(observer: &Observer, token: &str) -> Result<Option<TokenSummary>, StoreError> {
+/// Verifies a bearer token. Returns `None` if it is unknown, has the wrong secret or has expired.
+pub(crate) async fn find(context: &AdminContext, token: &str) -> Result<Option<TokenSummary>, StoreError> {
     let parts: Vec<&str> = token.split('.').collect();
     let [PREFIX, name, secret] = parts[..] else {
         return Ok(None);
     };
-    if !is_name(name) {
+    if !is_valid_name(name) {
         return Ok(None);
     }
-    let entry = observer.store().entry(KIND, name).await?;
-    let kept = entry.and_then(|entry| Kept::read(&entry.text));
-    let good = kept.filter(|kept| kept.hash == hash(secret) && observer.now_ms() < kept.ends_ms);
-    Ok(good.map(|kept| kept.summary(name.to_owned())))
+    let entry = context.store().entry(KIND, name).await?;
+    let stored = entry.and_then(|entry| StoredToken::read(&entry.text));
+    let valid = stored.filter(|stored| stored.hash == hash(secret) && context.now_ms() < stored.ends_ms);
+    Ok(valid.map(|stored| stored.summary(name.to_owned())))
 }
 
-fn is_name(name: &str) -> bool {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
-    (1..=NAME_MAX_BYTES).contains(&name.len()) && name.chars().all(is_plain)
+fn is_valid_name(name: &str) -> bool {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
+    (1..=NAME_MAX_BYTES).contains(&name.len()) && name.chars().all(is_allowed)
 }
 
-/// How long it takes to compare two hashes tells nothing of a secret that nobody can guess a part of.
+/// Hashes a secret. The comparison of hashes need not take constant time, because its timing reveals nothing about the
+/// random secret.
 fn hash(secret: &str) -> String {
     hex(&Blake2s256::digest(secret))
 }
@@ -212,7 +214,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_scope_covers_what_its_name_says() {
+    fn each_scope_permits_only_its_methods_and_paths() {
         let covered = |scope: Scope| {
             let requests = [
                 ("GET", "/v1/keys"),

@@ -4,7 +4,7 @@ use serde::Serialize;
 use trellis_cluster::folder::NodeName;
 use trellis_cluster::{INTERVAL_MS, INTERVALS, Sample, TrafficReply, traffic_of_peers};
 
-use crate::status::observer::Observer;
+use crate::status::context::AdminContext;
 
 /// The S3 and K2V requests of the last hour, summed over all nodes that reported them.
 #[derive(Debug, Serialize)]
@@ -84,14 +84,14 @@ impl From<&Sample> for TrafficTotals {
     }
 }
 
-pub async fn show(observer: &Observer) -> Traffic {
-    let coordinator = observer.coordinator();
+pub(super) async fn show(context: &AdminContext) -> Traffic {
+    let coordinator = context.coordinator();
     // The time is read first, because a slow peer must not make the last interval appear longer than its samples.
-    let end_ms = observer.now_ms();
+    let end_ms = context.now_ms();
     let own = TrafficReply::History(coordinator.replica.traffic_history());
     let peers = traffic_of_peers(coordinator).await.into_iter();
     let peers = peers.map(|(member, reply)| (NodeName::of(&member).to_string(), reply));
-    combine(end_ms, [(observer.name().to_string(), own)].into_iter().chain(peers))
+    combine(end_ms, [(context.name().to_string(), own)].into_iter().chain(peers))
 }
 
 fn combine(end_ms: u64, replies: impl Iterator<Item = (String, TrafficReply)>) -> Traffic {

@@ -14,8 +14,8 @@ use trellis_s3api::store::{ObjectStore, Origin};
 use trellis_store::RestoreRequest;
 
 use super::to_json;
-use crate::refusal::{Refused, refused};
-use crate::status::observer::Observer;
+use crate::error::{AdminError, admin_error};
+use crate::status::context::AdminContext;
 
 /// The versioning state and the Object Lock configuration of a bucket.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -108,13 +108,13 @@ impl BucketVersioning {
     }
 
     /// Checks that versioning can change to `status`.
-    pub(crate) fn check_change(self, bucket: &str, status: VersioningStatus) -> Result<(), Refused> {
+    pub(crate) fn check_change(self, bucket: &str, status: VersioningStatus) -> Result<(), AdminError> {
         if status == VersioningStatus::Suspended && self.object_lock.is_some() {
             let message = format!(
                 "versioning cannot be suspended in bucket {bucket}, because it has Object Lock; to limit the space that old \
                  versions use, add a lifecycle rule that expires them"
             );
-            return Err(refused(StatusCode::CONFLICT, message));
+            return Err(admin_error(StatusCode::CONFLICT, message));
         }
         Ok(())
     }
@@ -122,14 +122,14 @@ impl BucketVersioning {
 
 impl ObjectLock {
     /// Checks the period of the default retention.
-    pub fn validate(self) -> Result<s3::ObjectLock, Refused> {
+    pub fn validate(self) -> Result<s3::ObjectLock, AdminError> {
         let default_retention = self.default_retention.map(DefaultRetention::validate).transpose()?;
         Ok(s3::ObjectLock { default_retention })
     }
 }
 
 impl DefaultRetention {
-    fn validate(self) -> Result<s3::DefaultRetention, Refused> {
+    fn validate(self) -> Result<s3::DefaultRetention, AdminError> {
         let period = match (self.days, self.years) {
             (Some(days @ 1..=RETENTION_MAX_DAYS), None) => Period::Days(days),
             (None, Some(years @ 1..=RETENTION_MAX_YEARS)) => Period::Years(years),
@@ -137,7 +137,7 @@ impl DefaultRetention {
                 let message = format!(
                     "a default retention needs either 1 to {RETENTION_MAX_DAYS} days or 1 to {RETENTION_MAX_YEARS} years"
                 );
-                return Err(refused(StatusCode::BAD_REQUEST, message));
+                return Err(admin_error(StatusCode::BAD_REQUEST, message));
             }
         };
         let mode = match self.mode {
@@ -171,27 +171,31 @@ impl fmt::Display for VersioningStatus {
     }
 }
 
-pub(super) async fn set(observer: &Observer, bucket: &BucketInfo, new: NewVersioning) -> Result<Bytes, Refused> {
-    let present = BucketVersioning::of(&*observer.store().settings_now(bucket).await?);
+pub(super) async fn set(context: &AdminContext, bucket: &BucketInfo, new: NewVersioning) -> Result<Bytes, AdminError> {
+    let present = BucketVersioning::of(&*context.store().settings_now(bucket).await?);
     present.check_change(bucket.name.as_str(), new.versioning)?;
     let versioning = match new.versioning {
         VersioningStatus::Enabled => Versioning::Enabled,
         VersioningStatus::Suspended => Versioning::Suspended,
     };
-    change(observer, bucket, [(Setting::Versioning, versioning.document())].into()).await
+    change(context, bucket, [(Setting::Versioning, versioning.document())].into()).await
 }
 
-/// Also enables versioning, in the same atomic step.
-pub(super) async fn set_lock(observer: &Observer, bucket: &BucketInfo, lock: ObjectLock) -> Result<Bytes, Refused> {
+/// Sets the Object Lock configuration, and enables versioning in the same atomic step.
+pub(super) async fn set_lock(
+    context: &AdminContext,
+    bucket: &BucketInfo,
+    lock: ObjectLock,
+) -> Result<Bytes, AdminError> {
     let both = [
         (Setting::Versioning, Versioning::Enabled.document()),
         (Setting::ObjectLock, Some(lock.validate()?.document())),
     ];
-    change(observer, bucket, both.into()).await
+    change(context, bucket, both.into()).await
 }
 
-async fn change(observer: &Observer, bucket: &BucketInfo, change: SettingsChange) -> Result<Bytes, Refused> {
-    let store = observer.store();
+async fn change(context: &AdminContext, bucket: &BucketInfo, change: SettingsChange) -> Result<Bytes, AdminError> {
+    let store = context.store();
     let origin = Origin {
         caller: bucket.owner.clone(),
         invocation: None,
@@ -205,9 +209,9 @@ async fn change(observer: &Observer, bucket: &BucketInfo, change: SettingsChange
 }
 
 pub(super) async fn restore(
-    observer: &Observer,
+    context: &AdminContext,
     bucket: &BucketInfo,
     request: RestoreRequest,
-) -> Result<Bytes, Refused> {
-    Ok(to_json(&observer.store().restore_page(bucket, &request).await?))
+) -> Result<Bytes, AdminError> {
+    Ok(to_json(&context.store().restore_page(bucket, &request).await?))
 }

@@ -4,42 +4,42 @@ use bytes::Bytes;
 use hyper::StatusCode;
 use trellis_cluster::events::{Queue, QueueError};
 
-use super::{decoded, to_json};
-use crate::Observer;
-use crate::refusal::{Refused, refused};
+use super::{percent_decode, to_json};
+use crate::AdminContext;
+use crate::error::{AdminError, admin_error};
 
-pub(super) fn list(observer: &Observer) -> Bytes {
-    to_json(&observer.store().events().map_or_else(Vec::new, |queue| queue.queues()))
+pub(super) fn list(context: &AdminContext) -> Bytes {
+    to_json(&context.store().events().map_or_else(Vec::new, |queue| queue.queues()))
 }
 
-pub(super) fn events(observer: &Observer, webhook: &str, bucket: &str) -> Result<Bytes, Refused> {
-    let (webhook, bucket) = (decoded(webhook), decoded(bucket));
-    Ok(to_json(&queue(observer, &webhook)?.events(&webhook, &bucket)?))
+pub(super) fn events(context: &AdminContext, webhook: &str, bucket: &str) -> Result<Bytes, AdminError> {
+    let (webhook, bucket) = (percent_decode(webhook), percent_decode(bucket));
+    Ok(to_json(&queue(context, &webhook)?.events(&webhook, &bucket)?))
 }
 
 /// Drops the event with this ID, or all events of the bucket.
 pub(super) async fn drop_events(
-    observer: &Observer,
+    context: &AdminContext,
     webhook: &str,
     bucket: &str,
     id: Option<&str>,
-) -> Result<Bytes, Refused> {
-    let (webhook, bucket, id) = (decoded(webhook), decoded(bucket), id.map(decoded));
-    let queue = queue(observer, &webhook)?;
+) -> Result<Bytes, AdminError> {
+    let (webhook, bucket, id) = (percent_decode(webhook), percent_decode(bucket), id.map(percent_decode));
+    let queue = queue(context, &webhook)?;
     Ok(to_json(&queue.drop_events(&webhook, &bucket, id.as_deref()).await?))
 }
 
-fn queue<'a>(observer: &'a Observer, webhook: &str) -> Result<&'a Queue, QueueError> {
-    let queue = observer.store().events().map(|queue| &**queue);
+fn queue<'a>(context: &'a AdminContext, webhook: &str) -> Result<&'a Queue, QueueError> {
+    let queue = context.store().events().map(|queue| &**queue);
     queue.ok_or_else(|| QueueError::NoSuchWebhook(webhook.to_owned()))
 }
 
-impl From<QueueError> for Refused {
+impl From<QueueError> for AdminError {
     fn from(error: QueueError) -> Self {
         let status = match error {
             QueueError::NoSuchWebhook(_) | QueueError::NoSuchEvent(_) => StatusCode::NOT_FOUND,
             QueueError::Rows(_) => StatusCode::SERVICE_UNAVAILABLE,
         };
-        refused(status, error.to_string())
+        admin_error(status, error.to_string())
     }
 }

@@ -1,5 +1,5 @@
-//! The web console: static files, built into the program. Pages sign their requests in the browser, so that nothing here
-//! knows who is signed in.
+//! The web console: static files that are embedded in the binary. The pages sign their requests in the browser, so the
+//! server keeps no sessions.
 
 use std::sync::LazyLock;
 
@@ -12,7 +12,7 @@ use hyper::header::{
 };
 use hyper::{Response, StatusCode};
 
-/// Names of files below `files`, and what is in them.
+/// Embeds files from the `files` directory as pairs of name and content.
 macro_rules! files {
     ($($name:literal)*) => {
         &[$(($name, include_bytes!(concat!("files/", $name)))),*]
@@ -86,12 +86,12 @@ const FILES: &[(&str, &[u8])] = files![
     "versions.js"
 ];
 
-/// Nothing but what comes from this port is run, shown or asked, and no other page may show these.
+/// The content security policy. Pages may load from and connect to only this origin, and cannot be framed.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; media-src 'self'; \
      frame-src 'self'; connect-src 'self'; form-action 'none'; base-uri 'none'; frame-ancestors 'none'";
 
 const HEADERS: [(HeaderName, &str); 5] = [
-    // Asked about each time, so that all files are of one version.
+    // Browsers revalidate on every load, so that they never mix files of different versions.
     (CACHE_CONTROL, "no-cache"),
     (CONTENT_SECURITY_POLICY, POLICY),
     (REFERRER_POLICY, "no-referrer"),
@@ -99,8 +99,8 @@ const HEADERS: [(HeaderName, &str); 5] = [
     (X_FRAME_OPTIONS, "DENY"),
 ];
 
-/// The same for all files: it changes with any of them.
-static TAG: LazyLock<HeaderValue> = LazyLock::new(|| {
+/// The ETag of every file. It changes when any of the files does.
+static FILES_ETAG: LazyLock<HeaderValue> = LazyLock::new(|| {
     let mut hash = Blake2b::<U16>::new();
     for (name, content) in FILES {
         hash.update(name);
@@ -110,28 +110,28 @@ static TAG: LazyLock<HeaderValue> = LazyLock::new(|| {
     HeaderValue::try_from(tag).expect("digits and quotes are valid in a header")
 });
 
-/// The file of the console with this path below `/console/`, if there is one; `headers` are those of the request.
+/// Serves the file at `path` below `/console/`, if it exists. `headers` are the request headers.
 pub fn serve(path: &str, headers: &HeaderMap) -> Option<Response<Bytes>> {
     let path = if path.is_empty() { "index.html" } else { path };
     let (_, content) = FILES.iter().find(|(name, _)| *name == path)?;
-    let is_known = headers.get_all(IF_NONE_MATCH).iter().any(|known| {
+    let is_cached = headers.get_all(IF_NONE_MATCH).iter().any(|known| {
         let known = known.to_str().unwrap_or_default().split(',');
         known
             .map(|tag| tag.trim().trim_start_matches("W/"))
-            .any(|tag| *TAG == tag)
+            .any(|tag| *FILES_ETAG == tag)
     });
-    let mut response = Response::new(Bytes::from_static(if is_known { b"" } else { content }));
-    if is_known {
+    let mut response = Response::new(Bytes::from_static(if is_cached { b"" } else { content }));
+    if is_cached {
         *response.status_mut() = StatusCode::NOT_MODIFIED;
     }
-    let answer = response.headers_mut();
-    answer.insert(ETAG, TAG.clone());
-    answer.insert(CONTENT_TYPE, HeaderValue::from_static(kind(path)));
-    answer.extend(HEADERS.map(|(name, value)| (name, HeaderValue::from_static(value))));
+    let response_headers = response.headers_mut();
+    response_headers.insert(ETAG, FILES_ETAG.clone());
+    response_headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type(path)));
+    response_headers.extend(HEADERS.map(|(name, value)| (name, HeaderValue::from_static(value))));
     Some(response)
 }
 
-fn kind(path: &str) -> &'static str {
+fn content_type(path: &str) -> &'static str {
     match path.rsplit_once('.') {
         Some((_, "html")) => "text/html; charset=utf-8",
         Some((_, "css")) => "text/css; charset=utf-8",
@@ -148,12 +148,12 @@ mod tests {
 
     use super::*;
 
-    fn names(folder: &Path, under: &str, found: &mut BTreeSet<String>) {
-        for entry in std::fs::read_dir(folder).unwrap() {
+    fn collect_names(directory: &Path, prefix: &str, found: &mut BTreeSet<String>) {
+        for entry in std::fs::read_dir(directory).unwrap() {
             let entry = entry.unwrap();
-            let name = format!("{under}{}", entry.file_name().to_str().unwrap());
+            let name = format!("{prefix}{}", entry.file_name().to_str().unwrap());
             if entry.path().is_dir() {
-                names(&entry.path(), &format!("{name}/"), found);
+                collect_names(&entry.path(), &format!("{name}/"), found);
             } else {
                 found.insert(name);
             }
@@ -161,9 +161,9 @@ mod tests {
     }
 
     #[test]
-    fn every_file_of_the_folder_is_in_the_program() {
+    fn every_console_file_is_embedded() {
         let mut found = BTreeSet::new();
-        names(
+        collect_names(
             &Path::new(env!("CARGO_MANIFEST_DIR")).join("src/console/files"),
             "",
             &mut found,
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_sent_once() {
+    fn file_with_a_matching_etag_returns_not_modified() {
         let first = serve("", &HeaderMap::new()).unwrap();
         assert_eq!(first.status(), StatusCode::OK);
         assert!(first.body().starts_with(b"<!doctype html>"));

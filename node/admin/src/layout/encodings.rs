@@ -1,17 +1,16 @@
-//! What is said about layouts, and what lies staged, is read as it was written: any of it, whether or not it makes sense.
+//! Property tests: arbitrary layout requests, responses and staged changes, including meaningless ones, survive a JSON
+//! round trip.
 
 use proptest::prelude::{any, proptest};
 use trellis_cluster::folder::NodeName;
 use trellis_config::Redundancy;
-use trellis_env::choices::Choices;
-use trellis_env::choices::is_kept_as_json;
+use trellis_env::choices::{Choices, is_kept_as_json};
 use trellis_spec::layout::assign::ZoneRedundancy;
-use trellis_strategies::any_value;
-use trellis_strategies::made;
+use trellis_strategies::{any_value, from_choices};
 
 use super::{
-    Applied, Apply, Change, Force, ForceReport, History, LayoutReport, NewRole, Preview, PreviewNode, Role, RoleReport,
-    Room, Staged, StagedNode, StagedReport, Stuck, TooSmall, VersionReport,
+    Applied, Apply, CapacityCheck, CapacityShortfall, Change, Force, ForceReport, History, LayoutReport, NewRole,
+    Preview, PreviewNode, Role, RoleReport, Staged, StagedNode, StagedReport, Stuck, VersionReport,
 };
 use crate::encodings::node;
 
@@ -32,7 +31,7 @@ fn redundancy(choices: &mut Choices) -> Redundancy {
     Redundancy(choices.any::<ZoneRedundancy>())
 }
 
-/// Or nothing.
+/// Generates either a value or `None`.
 fn maybe<T>(choices: &mut Choices, of: impl Fn(&mut Choices) -> T) -> Option<T> {
     choices.any::<bool>().then(|| of(choices))
 }
@@ -142,7 +141,7 @@ fn stuck(choices: &mut Choices) -> Stuck {
 }
 
 fn preview(choices: &mut Choices) -> Preview {
-    let too_small = |choices: &mut Choices| TooSmall {
+    let too_small = |choices: &mut Choices| CapacityShortfall {
         id: NodeName::arbitrary(choices),
         lacking_bytes: choices.any(),
     };
@@ -170,7 +169,7 @@ fn preview(choices: &mut Choices) -> Preview {
         copies: choices.any(),
         seconds_while_serving: choices.any(),
         bytes_to_move_at_most: choices.any(),
-        room: Room {
+        room: CapacityCheck {
             too_small: choices.some(too_small),
             lacking_bytes_now: choices.any(),
             uncounted: choices.any(),
@@ -222,11 +221,11 @@ fn history(choices: &mut Choices) -> History {
 
 proptest! {
     #[test]
-    fn what_is_told_of_layouts_comes_back(
-        layout in made(layout),
-        history in made(history),
-        preview in made(preview),
-        force in made(force_report),
+    fn layout_responses_round_trip(
+        layout in from_choices(layout),
+        history in from_choices(history),
+        preview in from_choices(preview),
+        force in from_choices(force_report),
         applied in any_value::<Applied>(),
         cut in any::<usize>(),
     ) {
@@ -238,9 +237,9 @@ proptest! {
     }
 
     #[test]
-    fn what_is_wanted_of_layouts_comes_back(
-        change in made(change),
-        staged in made(staged),
+    fn layout_requests_round_trip(
+        change in from_choices(change),
+        staged in from_choices(staged),
         apply in any_value::<Apply>(),
         force in any_value::<Force>(),
         cut in any::<usize>(),

@@ -1,41 +1,41 @@
-//! The next layout without nodes that are lost, when too many are for an election, or for some partition to have a quorum,
-//! or when a transition waits for what only they may have.
+//! Forces a layout that excludes permanently lost nodes. This is needed if the remaining nodes cannot elect a layout,
+//! if a partition has lost its quorum, or if a transition waits for data that only the lost nodes may have.
 //!
-//! It is refused where it is not needed, where a node that is to be declared lost may be alive, and where the layout
-//! would wait for somebody who is not here.
+//! A request is rejected if forcing is unnecessary, if a node to be declared lost may still be running, or if the
+//! forced layout would depend on unreachable nodes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use hyper::StatusCode;
 use trellis_cluster::folder::NodeName;
-use trellis_cluster::{self as cluster, ElectError, Elected};
+use trellis_cluster::{self as cluster, ElectError, ElectionResult};
 use trellis_link::PeerId;
 use trellis_spec::layout::{Epoch, Forced, Knowledge, Layout};
 use trellis_spec::quorum::{NodeId, majority};
 
-use super::preview::{planner, previewed};
+use super::messages::{explain, listed, short};
+use super::preview::{build_preview, planner};
 use super::report::{Force, ForceReport, ForcedReport};
-use super::words::{explain, listed, short};
-use super::{Staged, broken, forget, load, names, newest, not_elected, wrong};
+use super::{Staged, bad_request, clear_applied, election_error, internal_error, load, names, newest};
+use crate::error::{AdminError, admin_error};
 use crate::plan::{Draft, DraftError, losses};
-use crate::refusal::{Refused, refused};
+use crate::status::context::AdminContext;
 use crate::status::health::Quorums;
-use crate::status::observer::Observer;
 
-/// Who was heard of within this time may be alive.
-const HEARD: Duration = Duration::from_secs(60);
+/// A node that was seen within this time may still be running.
+const RECENTLY_SEEN_WINDOW: Duration = Duration::from_secs(60);
 
-/// The effects of forcing.
-pub async fn preview_force(observer: &Observer, force: Force) -> Result<ForceReport, Refused> {
-    let staged = load(observer)?;
-    Ok(report_of(observer, drafted(observer, &force, &staged).await?).await)
+/// Reports the effects that forcing would have.
+pub async fn preview_force(context: &AdminContext, force: Force) -> Result<ForceReport, AdminError> {
+    let staged = load(context)?;
+    Ok(build_report(context, draft_forced_layout(context, &force, &staged).await?).await)
 }
 
 /// Forces the layout that was previewed.
-pub async fn force(observer: &Observer, force: Force) -> Result<ForceReport, Refused> {
-    let staged = load(observer)?;
-    let draft = drafted(observer, &force, &staged).await?;
+pub async fn force(context: &AdminContext, force: Force) -> Result<ForceReport, AdminError> {
+    let staged = load(context)?;
+    let draft = draft_forced_layout(context, &force, &staged).await?;
     let version = draft.next.version.0;
     if force.version != Some(version) {
         return Err(conflict(format!(
@@ -44,20 +44,21 @@ pub async fn force(observer: &Observer, force: Force) -> Result<ForceReport, Ref
         )));
     }
     let next = draft.next.clone();
-    let report = report_of(observer, draft).await;
-    let known = names(observer, &observer.layouts().peer.knowledge);
-    match cluster::force(observer.coordinator(), &next).await {
-        Ok(Elected::Won) => {
-            forget(observer, &staged)?;
+    let report = build_report(context, draft).await;
+    let known = names(context, &context.layouts().peer.knowledge);
+    match cluster::force(context.coordinator(), &next).await {
+        Ok(ElectionResult::Won) => {
+            clear_applied(context, &staged)?;
             Ok(report)
         }
-        Ok(Elected::Lost(other)) => Err(conflict(decided_instead(&other))),
-        Err(error) => Err(not_forced(&error, &known)),
+        Ok(ElectionResult::Lost(other)) => Err(conflict(lost_election_message(&other))),
+        Err(error) => Err(force_error(&error, &known)),
     }
 }
 
-/// The other layout may be what an earlier order forced whose end nobody saw.
-fn decided_instead(other: &Layout) -> String {
+/// The error message for a lost election. The winner may have been forced by an earlier request whose response was
+/// lost.
+fn lost_election_message(other: &Layout) -> String {
     let version = other.version.0;
     match &other.forced {
         Some(forced) => format!(
@@ -72,8 +73,9 @@ fn decided_instead(other: &Layout) -> String {
     }
 }
 
-/// Where most storage nodes are left, they decide on this layout as well.
-fn not_forced(error: &ElectError, known: &BTreeSet<NodeName>) -> Refused {
+/// The error for a failed attempt to force. If a majority of the storage nodes remains, it has to elect even a forced
+/// layout.
+fn force_error(error: &ElectError, known: &BTreeSet<NodeName>) -> AdminError {
     let next = match error {
         ElectError::Unreached => {
             "no layout was committed. Most storage nodes are not declared lost, so they must agree: start them or, \
@@ -84,46 +86,47 @@ fn not_forced(error: &ElectError, known: &BTreeSet<NodeName>) -> Refused {
              force it again"
         }
         ElectError::Unfit(_) | ElectError::Fenced(_) | ElectError::Changed | ElectError::Layouts(_) => {
-            return not_elected(error, known);
+            return election_error(error, known);
         }
     };
-    refused(StatusCode::SERVICE_UNAVAILABLE, format!("{error}; {next}"))
+    admin_error(StatusCode::SERVICE_UNAVAILABLE, format!("{error}; {next}"))
 }
 
-async fn drafted(observer: &Observer, force: &Force, staged: &Staged) -> Result<Draft, Refused> {
-    let planner = planner(observer);
+async fn draft_forced_layout(context: &AdminContext, force: &Force, staged: &Staged) -> Result<Draft, AdminError> {
+    let planner = planner(context);
     let knowledge = &planner.known.peer.knowledge;
-    let named = names(observer, knowledge);
-    let lost = lost_nodes(observer, force, staged, &named)?;
+    let named = names(context, knowledge);
+    let lost = lost_nodes(context, force, staged, &named)?;
     let ids = lost.iter().map(NodeName::id).collect();
-    let forced = Forced::judge(knowledge, Epoch(force.epoch), ids);
-    needed(knowledge, &forced)?;
+    let forced = Forced::assess(knowledge, Epoch(force.epoch), ids);
+    require_force_needed(knowledge, &forced)?;
     let wanted = staged.wanted(newest(&planner.known)?);
     let draft = planner.plan_forced(wanted, forced).await.map_err(|error| {
         let why = explain(&error, staged, &named);
         if matches!(error, DraftError::Interrupted(_)) {
-            return broken(why);
+            return internal_error(why);
         }
         conflict(format!(
             "{why}. If too few nodes remain for the replication factor, stage a lower one (`trellis layout config --replication-factor \
              N`) or more nodes (`trellis layout assign`) first. Nothing was changed"
         ))
     })?;
-    waits_for_nobody(observer, knowledge, &draft.next)?;
+    require_reachable_quorums(context, knowledge, &draft.next)?;
     Ok(draft)
 }
 
-/// Those who are meant. None of them may be alive.
+/// Resolves the nodes to declare lost. Fails if one of them may still be running, unless the request overrides that
+/// check.
 fn lost_nodes(
-    observer: &Observer,
+    context: &AdminContext,
     force: &Force,
     staged: &Staged,
     named: &BTreeSet<NodeName>,
-) -> Result<BTreeSet<NodeName>, Refused> {
+) -> Result<BTreeSet<NodeName>, AdminError> {
     let found = force.lost.iter().map(|prefix| staged.find(named, prefix));
-    let lost: BTreeSet<NodeName> = found.collect::<Result<_, _>>().map_err(wrong)?;
-    let me = observer.membership().mine().name;
-    let knowledge = &observer.layouts().peer.knowledge;
+    let lost: BTreeSet<NodeName> = found.collect::<Result<_, _>>().map_err(bad_request)?;
+    let me = context.membership().mine().name;
+    let knowledge = &context.layouts().peer.knowledge;
     for node in &lost {
         let is_member = knowledge
             .newest_first()
@@ -133,12 +136,12 @@ fn lost_nodes(
             return Err(conflict(format!("node {} {why}, so it cannot be lost", short(node))));
         }
     }
-    let is_heard = |node: &&NodeName| {
-        let unheard = observer.membership().unheard(node.key);
-        observer.is_connected(node.key) || unheard.is_some_and(|unheard| unheard < HEARD)
+    let was_recently_seen = |node: &&NodeName| {
+        let silence = context.membership().unheard(node.key);
+        context.is_connected(node.key) || silence.is_some_and(|silence| silence < RECENTLY_SEEN_WINDOW)
     };
-    let heard: Vec<NodeName> = lost.iter().filter(is_heard).copied().collect();
-    if heard.is_empty() || force.although_heard {
+    let recently_seen: Vec<NodeName> = lost.iter().filter(was_recently_seen).copied().collect();
+    if recently_seen.is_empty() || force.although_heard {
         return Ok(lost);
     }
     Err(conflict(format!(
@@ -146,13 +149,14 @@ fn lost_nodes(
          node must be stopped permanently. Make sure that it never starts again, then wait or pass \
          --allow-recently-seen. \
          Nothing was changed",
-        HEARD.as_secs(),
-        listed(&heard)
+        RECENTLY_SEEN_WINDOW.as_secs(),
+        listed(&recently_seen)
     )))
 }
 
-/// Where no quorum is lost, and no transition may wait for these nodes, there are better ways, on which nothing is lost.
-fn needed(knowledge: &Knowledge, forced: &Forced) -> Result<(), Refused> {
+/// Fails if no quorum is lost and no transition can be waiting for the lost nodes. An ordinary layout change then
+/// works, and loses no data.
+fn require_force_needed(knowledge: &Knowledge, forced: &Forced) -> Result<(), AdminError> {
     let (electors, left) = electors(knowledge.newest(), &forced.lost);
     if !forced.doubtful.is_empty() || !forced.gone.is_empty() || left < majority(electors) {
         return Ok(());
@@ -164,29 +168,30 @@ fn needed(knowledge: &Knowledge, forced: &Forced) -> Result<(), Refused> {
     ))
 }
 
-/// A layout that waits for nodes that are neither here nor declared lost would help nobody.
-fn waits_for_nobody(observer: &Observer, knowledge: &Knowledge, next: &Layout) -> Result<(), Refused> {
+/// Fails if the layout would depend on nodes that are neither connected nor declared lost, because it would not restore
+/// service.
+fn require_reachable_quorums(context: &AdminContext, knowledge: &Knowledge, next: &Layout) -> Result<(), AdminError> {
     let mut after = knowledge.clone();
     after
         .learn(next.clone())
-        .map_err(|error| broken(format!("{error:?}")))?;
+        .map_err(|error| internal_error(format!("{error:?}")))?;
     let member = |node: NodeId| after.newest_first().find_map(|layout| layout.member(node)).cloned();
-    let is_up = |node| member(node).is_some_and(|member| observer.is_connected(PeerId(member.key)));
-    let Some(lack) = Quorums::of(&after).lack(is_up) else {
+    let is_up = |node| member(node).is_some_and(|member| context.is_connected(PeerId(member.key)));
+    let Some(unavailable) = Quorums::of(&after).find_unavailable(is_up) else {
         return Ok(());
     };
-    let missing = lack.missing.into_iter().filter_map(member);
+    let missing = unavailable.missing.into_iter().filter_map(member);
     let missing: Vec<NodeName> = missing.map(|member| NodeName::of(&member)).collect();
     Err(conflict(format!(
         "{} of {} partitions would still wait for nodes that are not connected: {}. Start them, because their data \
          is needed or, if they have failed permanently, declare them lost too. Nothing was changed",
-        lack.partitions,
+        unavailable.partitions,
         next.assignment.len(),
         listed(&missing)
     )))
 }
 
-/// How many storage nodes elect the next layout, and how many of them are left.
+/// Returns the number of storage nodes that elect the next layout, and how many of them are not lost.
 fn electors(layout: Option<&Layout>, lost: &BTreeSet<NodeId>) -> (usize, usize) {
     let members = layout.into_iter().flat_map(|layout| &layout.members);
     let electors: Vec<NodeId> = members
@@ -197,25 +202,25 @@ fn electors(layout: Option<&Layout>, lost: &BTreeSet<NodeId>) -> (usize, usize) 
     (electors.len(), left)
 }
 
-async fn report_of(observer: &Observer, draft: Draft) -> ForceReport {
-    let knowledge = &observer.layouts().peer.knowledge;
+async fn build_report(context: &AdminContext, draft: Draft) -> ForceReport {
+    let knowledge = &context.layouts().peer.knowledge;
     let forced = draft.next.forced.clone().unwrap_or_default();
     let (electors, electors_left) = electors(Some(&draft.newest), &forced.lost);
     let members = knowledge.newest_first().flat_map(|layout| &layout.members);
-    let up = members.filter(|member| observer.is_connected(PeerId(member.key)));
+    let up = members.filter(|member| context.is_connected(PeerId(member.key)));
     let up = up.map(|member| member.id).collect();
-    let losses = losses(observer.coordinator(), &draft.newest, &forced, &up).await;
+    let losses = losses(context.coordinator(), &draft.newest, &forced, &up).await;
     ForceReport {
         forced: report(knowledge, &draft.next, &forced),
         partitions: draft.next.assignment.len(),
         electors,
         electors_left,
-        preview: previewed(observer, &planner(observer).count(draft).await),
+        preview: build_preview(context, &planner(context).count(draft).await),
         losses: Some(losses),
     }
 }
 
-/// How a layout was forced, in full names. Partitions are counted once, not for rows and for blocks.
+/// Describes a forced layout, with full node IDs. The rows and blocks of a partition count as one partition.
 pub(crate) fn report(knowledge: &Knowledge, layout: &Layout, forced: &Forced) -> ForcedReport {
     let name = |node: &NodeId| {
         let member = knowledge.newest_first().find_map(|layout| layout.member(*node));
@@ -240,8 +245,8 @@ pub(crate) fn report(knowledge: &Knowledge, layout: &Layout, forced: &Forced) ->
     }
 }
 
-fn conflict(message: String) -> Refused {
-    refused(StatusCode::CONFLICT, message)
+fn conflict(message: String) -> AdminError {
+    admin_error(StatusCode::CONFLICT, message)
 }
 
 #[cfg(test)]
@@ -250,7 +255,7 @@ mod tests {
     use trellis_spec::layout::{Member, initial};
 
     #[test]
-    fn who_repeats_a_force_is_told_that_it_was_done() {
+    fn repeated_force_reports_that_the_layout_was_already_forced() {
         let member = Member::storage([1; 32], [1; 16], "zone".to_owned(), 1 << 40);
         let elected = initial(vec![member], 1, 1).unwrap();
         let forced = Layout {
@@ -260,7 +265,7 @@ mod tests {
             }),
             ..elected.clone()
         };
-        assert!(decided_instead(&elected).contains("nothing was forced"));
-        assert!(decided_instead(&forced).contains("already forced with epoch 7"));
+        assert!(lost_election_message(&elected).contains("nothing was forced"));
+        assert!(lost_election_message(&forced).contains("already forced with epoch 7"));
     }
 }

@@ -1,22 +1,22 @@
-//! Which layouts there were, and how far the newest has come.
+//! The history of layouts, and the progress of the migration to the newest one.
 
 use trellis_cluster::folder::NodeName;
-use trellis_cluster::{Known, MissingCopies, Reason, Redundancy as Copies};
+use trellis_cluster::{LayoutSnapshot, MissingCopies, Reason, Redundancy as RedundancySurvey};
 use trellis_config::Redundancy;
 use trellis_s3api::object::hex;
 use trellis_spec::layout::{Layout, Partition};
 
 use super::force;
-use super::report::{NodeMoving, VersionReport};
+use super::report::{NodeMigration, VersionReport};
 use crate::status::transition::{Progress, progress_of};
 
-/// The layouts that are known, the newest first.
-pub fn history_of(known: &Known) -> Vec<VersionReport> {
+/// Describes the known layouts, newest first.
+pub fn history_of(known: &LayoutSnapshot) -> Vec<VersionReport> {
     let layouts = known.peer.knowledge.newest_first();
     layouts.map(|layout| version(known, layout)).collect()
 }
 
-fn version(known: &Known, layout: &Layout) -> VersionReport {
+fn version(known: &LayoutSnapshot, layout: &Layout) -> VersionReport {
     let is_active = |partition: &Partition| {
         let view = known.peer.knowledge.view(*partition);
         (view.lo..=view.hi).contains(&layout.version)
@@ -41,8 +41,9 @@ fn version(known: &Known, layout: &Layout) -> VersionReport {
     }
 }
 
-/// Who is copying what this layout gave it. Who has announced the end since the others were asked is not.
-pub(crate) fn moving(redundancy: &Copies, known: &Known, newest: &Layout) -> Vec<NodeMoving> {
+/// The nodes that are still copying partitions for the newest layout. A node is omitted if it has announced completion
+/// since the survey.
+pub(crate) fn moving(redundancy: &RedundancySurvey, known: &LayoutSnapshot, newest: &Layout) -> Vec<NodeMigration> {
     let is_done = |node| {
         let Progress { synced, shares } = progress_of(known, newest, node);
         synced == shares
@@ -52,7 +53,7 @@ pub(crate) fn moving(redundancy: &Copies, known: &Known, newest: &Layout) -> Vec
     let of = |lack: &MissingCopies| {
         let member = newest.member(lack.node)?;
         let evidence = redundancy.nodes.get(&lack.node);
-        Some(NodeMoving {
+        Some(NodeMigration {
             id: NodeName::of(member).to_string(),
             partitions_left: lack.partitions,
             missing: lack.missing,
@@ -62,8 +63,8 @@ pub(crate) fn moving(redundancy: &Copies, known: &Known, newest: &Layout) -> Vec
     syncing.filter_map(of).collect()
 }
 
-/// Of all nodes of a layout.
-pub(super) fn progress(known: &Known, layout: &Layout) -> Progress {
+/// The sync progress of a layout, summed over its nodes.
+pub(super) fn progress(known: &LayoutSnapshot, layout: &Layout) -> Progress {
     layout.members.iter().fold(Progress::default(), |sum, member| {
         let Progress { synced, shares } = progress_of(known, layout, member.id);
         Progress {

@@ -1,57 +1,57 @@
-//! Changing the layout: what operators stage, the effects it would have, and the election of the next layout. What the next
-//! layout is like is found out by [`cluster::plan`](crate::plan).
+//! Layout changes: staging, previewing and applying them. [`plan`](crate::plan) computes the next layout.
 //!
-//! Changes are staged first, in a file of the node that one talks to, so that several can be looked at together before
-//! they are made. A preview finds the best layout for what is staged; applying puts the same layout up for election.
+//! Changes are first staged in a file on the node that receives them, so that an operator can review several together.
+//! A preview computes the best layout for the staged changes, and applying proposes that layout in an election. Nothing
+//! changes for the cluster until the election succeeds.
 
 #[cfg(test)]
 pub(crate) mod encodings;
 pub mod force;
 pub mod history;
+mod messages;
 pub mod preview;
 mod report;
 mod staged;
 #[cfg(test)]
 mod tests;
-mod words;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use hyper::StatusCode;
 use trellis_cluster::folder::NodeName;
-use trellis_cluster::{self as cluster, ElectError, Elected, Known};
+use trellis_cluster::{self as cluster, ElectError, ElectionResult, LayoutSnapshot};
 use trellis_config::Redundancy;
 use trellis_link::PeerId;
 use trellis_spec::layout::assign::ZoneRedundancy;
 use trellis_spec::layout::{Knowledge, Layout, Member};
 
+use crate::error::{AdminError, admin_error};
 use crate::plan::Planned;
-use crate::refusal::{Refused, refused};
-use crate::status::nodes::called;
-use crate::status::observer::Observer;
+use crate::status::context::AdminContext;
+use crate::status::nodes::find_nodes;
 use crate::status::transition::{active, roles};
-use preview::{planned, planner};
-use words::{explain_room, explain_unfit, listed};
+use messages::{explain_candidate_error, explain_capacity, listed};
+use preview::{plan_staged, planner};
 
-pub use crate::plan::{BucketLoss, Copies, Fate, Losses, Room, TooSmall, draft};
+pub use crate::plan::{BucketLoss, CapacityCheck, CapacityShortfall, LossOutcome, Losses, MigrationSize, draft};
 pub use crate::status::transition::{LayoutState, Role, RoleReport, Stuck, Transition};
 pub use force::{force, preview_force};
 pub use history::history_of;
+pub(crate) use messages::short;
 pub use report::{
-    Applied, Apply, Away, Change, Force, ForceReport, ForcedReport, History, LayoutReport, NewRole, NodeMoving,
-    Placement, Preview, PreviewNode, PreviewZone, StagedReport, VersionReport,
+    Applied, Apply, Change, Force, ForceReport, ForcedReport, History, LayoutReport, NewRole, NodeMigration,
+    OfflinePolicy, Placement, Preview, PreviewNode, PreviewZone, StagedReport, VersionReport,
 };
 pub use staged::{Staged, StagedError, StagedNode};
-pub(crate) use words::short;
 
-/// Where changes are staged, in the data folder.
+/// The file in the data directory that stores the staged changes.
 const STAGED_FILE: &str = "layout-staged.json";
 
-/// The newest layout, what is staged, and who has no role yet.
-pub async fn show(observer: &Observer) -> Result<LayoutReport, Refused> {
-    let survey = observer.survey().await;
-    let known = observer.layouts();
+/// Reports the newest layout, the staged changes and the nodes without a role.
+pub async fn show(context: &AdminContext) -> Result<LayoutReport, AdminError> {
+    let survey = context.survey().await;
+    let known = context.layouts();
     let newest = newest(&known)?;
     let view = history::progress(&known, newest);
     let active = active(&known, newest);
@@ -66,18 +66,18 @@ pub async fn show(observer: &Observer) -> Result<LayoutReport, Refused> {
         partitions: newest.assignment.len(),
         partition_bytes: newest.proof.partition_bytes,
         usable_bytes: newest.usable_bytes(),
-        placement: proof(&known, newest),
+        placement: verify_proof(&known, newest),
         shares_synced: view.synced,
         shares: view.shares,
-        roles: roles(observer, &known, newest),
-        nodes: observer.nodes(),
-        staged: load(observer)?.report(newest),
+        roles: roles(context, &known, newest),
+        nodes: context.nodes(),
+        staged: load(context)?.report(newest),
         moving: survey.map_or_else(Vec::new, |survey| history::moving(&survey.redundancy, &known, newest)),
     })
 }
 
-/// Checks the proof that the layout carries.
-fn proof(known: &Known, newest: &Layout) -> Placement {
+/// Verifies the optimality proof of the layout.
+fn verify_proof(known: &LayoutSnapshot, newest: &Layout) -> Placement {
     match newest.check(known.before(newest)) {
         Ok(()) => Placement::Proven,
         Err(_) => Placement::NotProven,
@@ -85,57 +85,57 @@ fn proof(known: &Known, newest: &Layout) -> Placement {
 }
 
 /// Stages one change.
-pub fn stage(observer: &Observer, mut change: Change) -> Result<StagedReport, Refused> {
-    let nodes = observer.nodes();
+pub fn stage(context: &AdminContext, mut change: Change) -> Result<StagedReport, AdminError> {
+    let nodes = context.nodes();
     for node in change.nodes_mut() {
-        // What means nobody, or several, is refused below.
-        if let [only] = called(&nodes, node)[..] {
+        // A name that matches no node or several nodes is rejected below.
+        if let [only] = find_nodes(&nodes, node)[..] {
             node.clone_from(&only.id);
         }
     }
-    let known = observer.layouts();
+    let known = context.layouts();
     let newest = newest(&known)?;
     let knowledge = &known.peer.knowledge;
-    let _staging = observer.staging();
-    let mut staged = load(observer)?;
+    let _staging = context.staging();
+    let mut staged = load(context)?;
     staged
-        .take(newest, &names(observer, knowledge), knowledge.lost(), change)
-        .map_err(wrong)?;
-    staged.save(&file(observer)).map_err(broken)?;
+        .take(newest, &names(context, knowledge), knowledge.lost(), change)
+        .map_err(bad_request)?;
+    staged.save(&file(context)).map_err(internal_error)?;
     Ok(staged.report(newest))
 }
 
-/// Forgets what is staged.
-pub fn revert(observer: &Observer) -> Result<StagedReport, Refused> {
-    let known = observer.layouts();
+/// Discards the staged changes, and returns them.
+pub fn revert(context: &AdminContext) -> Result<StagedReport, AdminError> {
+    let known = context.layouts();
     let newest = newest(&known)?;
-    let _staging = observer.staging();
-    let staged = load(observer)?;
-    Staged::default().save(&file(observer)).map_err(broken)?;
+    let _staging = context.staging();
+    let staged = load(context)?;
+    Staged::default().save(&file(context)).map_err(internal_error)?;
     Ok(staged.report(newest))
 }
 
-/// The effects of applying.
-pub async fn preview(observer: &Observer) -> Result<Preview, Refused> {
-    let (planned, preview) = planned(observer, &load(observer)?).await?;
-    let follows = proof(&observer.layouts(), &planned.draft.newest);
+/// Reports the effects that applying the staged changes would have.
+pub async fn preview(context: &AdminContext) -> Result<Preview, AdminError> {
+    let (planned, preview) = plan_staged(context, &load(context)?).await?;
+    let follows = verify_proof(&context.layouts(), &planned.draft.newest);
     Ok(Preview {
         follows,
-        stuck: observer.stuck(),
+        stuck: context.stuck(),
         ..preview
     })
 }
 
-/// Puts the previewed layout up for election.
-pub async fn apply(observer: &Observer, apply: Apply) -> Result<Applied, Refused> {
-    electable(observer, newest(&observer.layouts())?)?;
-    let staged = load(observer)?;
-    let (planned, preview) = planned(observer, &staged).await?;
+/// Proposes the previewed layout in an election.
+pub async fn apply(context: &AdminContext, apply: Apply) -> Result<Applied, AdminError> {
+    require_election_quorum(context, newest(&context.layouts())?)?;
+    let staged = load(context)?;
+    let (planned, preview) = plan_staged(context, &staged).await?;
     let draft = &planned.draft;
     let version = draft.next.version.0;
-    let is_another_number = apply.version.is_some_and(|wanted| wanted != version);
-    if is_another_number || !preview.hash.starts_with(&apply.hash.unwrap_or_default()) {
-        let would_be = match is_another_number {
+    let is_other_version = apply.version.is_some_and(|wanted| wanted != version);
+    if is_other_version || !preview.hash.starts_with(&apply.hash.unwrap_or_default()) {
+        let would_be = match is_other_version {
             true => format!("the next layout would now be version {version}"),
             false => {
                 "the next layout has changed because of staged changes, node availability or data migration".to_owned()
@@ -144,78 +144,80 @@ pub async fn apply(observer: &Observer, apply: Apply) -> Result<Applied, Refused
         let message = format!(
             "{would_be}, so it is not the previewed layout; run `trellis layout preview` again. Nothing was changed"
         );
-        return Err(refused(StatusCode::CONFLICT, message));
+        return Err(admin_error(StatusCode::CONFLICT, message));
     }
-    applicable(observer, &planned).await?;
+    require_applicable(context, &planned).await?;
     let Preview { moves, copies, .. } = preview;
-    let elected = cluster::elect(observer.coordinator(), draft.next.clone()).await;
+    let elected = cluster::elect(context.coordinator(), draft.next.clone()).await;
     match elected {
-        Ok(Elected::Won) => {
-            forget(observer, &staged)?;
+        Ok(ElectionResult::Won) => {
+            clear_applied(context, &staged)?;
             Ok(Applied { version, moves, copies })
         }
-        Ok(Elected::Lost(other)) => Err(refused(StatusCode::CONFLICT, lost(&other))),
-        Err(error) => Err(not_elected(
+        Ok(ElectionResult::Lost(other)) => Err(admin_error(StatusCode::CONFLICT, lost(&other))),
+        Err(error) => Err(election_error(
             &error,
-            &names(observer, &observer.layouts().peer.knowledge),
+            &names(context, &context.layouts().peer.knowledge),
         )),
     }
 }
 
 /// Previews changes without staging them, and fails if applying them would fail.
-pub async fn check(observer: &Observer, changes: Vec<Change>) -> Result<Preview, Refused> {
-    let known = observer.layouts();
+pub async fn check(context: &AdminContext, changes: Vec<Change>) -> Result<Preview, AdminError> {
+    let known = context.layouts();
     let (newest, knowledge) = (newest(&known)?, &known.peer.knowledge);
-    let (mut staged, named) = (Staged::default(), names(observer, knowledge));
+    let (mut staged, named) = (Staged::default(), names(context, knowledge));
     for change in changes {
-        staged.take(newest, &named, knowledge.lost(), change).map_err(wrong)?;
+        staged
+            .take(newest, &named, knowledge.lost(), change)
+            .map_err(bad_request)?;
     }
-    electable(observer, newest)?;
-    let (planned, preview) = planned(observer, &staged).await?;
-    applicable(observer, &planned).await?;
+    require_election_quorum(context, newest)?;
+    let (planned, preview) = plan_staged(context, &staged).await?;
+    require_applicable(context, &planned).await?;
     Ok(preview)
 }
 
 /// Fails if the data could not move to the planned layout now.
-async fn applicable(observer: &Observer, Planned { draft, stock }: &Planned) -> Result<(), Refused> {
-    movable(observer)?;
-    reachable(observer, &draft.next)?;
-    let older = cluster::nodes_too_old_for_layout(observer.coordinator(), &draft.next).await;
+async fn require_applicable(context: &AdminContext, Planned { draft, stock }: &Planned) -> Result<(), AdminError> {
+    require_no_stuck_partitions(context)?;
+    require_reachable_replicas(context, &draft.next)?;
+    let older = cluster::nodes_too_old_for_layout(context.coordinator(), &draft.next).await;
     if let Some(node) = older.first() {
         let message = format!(
             "{node}, which cannot read the cluster's data format: upgrade it, and apply again. Nothing was changed"
         );
-        return Err(refused(StatusCode::CONFLICT, message));
+        return Err(admin_error(StatusCode::CONFLICT, message));
     }
     draft
         .fits(stock)
-        .map_err(|no_room| refused(StatusCode::CONFLICT, explain_room(&no_room)))
+        .map_err(|error| admin_error(StatusCode::CONFLICT, explain_capacity(&error)))
 }
 
-/// All layouts that this node knows, and how far the newest is.
-pub async fn history(observer: &Observer) -> Result<History, Refused> {
-    let survey = observer.survey().await;
-    let known = observer.layouts();
+/// Reports all layouts that this node knows, and the progress of the migration to the newest one.
+pub async fn history(context: &AdminContext) -> Result<History, AdminError> {
+    let survey = context.survey().await;
+    let known = context.layouts();
     let newest = newest(&known)?;
     Ok(History {
         moving: survey.map_or_else(Vec::new, |survey| history::moving(&survey.redundancy, &known, newest)),
         versions: history_of(&known),
-        stuck: observer.stuck(),
+        stuck: context.stuck(),
     })
 }
 
-/// What was applied is not staged any more, unless it was added to meanwhile.
-fn forget(observer: &Observer, applied: &Staged) -> Result<(), Refused> {
-    let _staging = observer.staging();
-    if load(observer)? == *applied {
-        Staged::default().save(&file(observer)).map_err(broken)?;
+/// Clears the staged changes after they were applied, unless they were modified concurrently.
+fn clear_applied(context: &AdminContext, applied: &Staged) -> Result<(), AdminError> {
+    let _staging = context.staging();
+    if load(context)? == *applied {
+        Staged::default().save(&file(context)).map_err(internal_error)?;
     }
     Ok(())
 }
 
-/// The side of a minority is told so at once, and who is missing there.
-fn electable(observer: &Observer, newest: &Layout) -> Result<(), Refused> {
-    let is_up = |member: &&Member| observer.is_connected(PeerId(member.key));
+/// Fails immediately, and names the unreachable nodes, if this node cannot reach a majority of the storage nodes.
+fn require_election_quorum(context: &AdminContext, newest: &Layout) -> Result<(), AdminError> {
+    let is_up = |member: &&Member| context.is_connected(PeerId(member.key));
     let electors: Vec<&Member> = newest.members.iter().filter(|member| member.role.stores()).collect();
     let (up, away): (Vec<&Member>, Vec<&Member>) = electors.iter().partition(|member| is_up(member));
     let needed = electors.len() / 2 + 1;
@@ -236,12 +238,13 @@ fn electable(observer: &Observer, newest: &Layout) -> Result<(), Refused> {
         },
         listed(&away),
     );
-    Err(refused(StatusCode::SERVICE_UNAVAILABLE, message))
+    Err(admin_error(StatusCode::SERVICE_UNAVAILABLE, message))
 }
 
-/// What has no majority now could not move to any other layout, and clients would wait for the older one as well.
-fn movable(observer: &Observer) -> Result<(), Refused> {
-    let Some(Stuck { partitions, of, away }) = observer.stuck() else {
+/// Fails if a partition has no quorum. It could not migrate to any new layout, and client requests would still need a
+/// quorum in the old one.
+fn require_no_stuck_partitions(context: &AdminContext) -> Result<(), AdminError> {
+    let Some(Stuck { partitions, of, away }) = context.stuck() else {
         return Ok(());
     };
     let message = format!(
@@ -250,7 +253,7 @@ fn movable(observer: &Observer) -> Result<(), Refused> {
          changed, and the changes remain staged",
         not_connected(&away)
     );
-    Err(refused(StatusCode::CONFLICT, message))
+    Err(admin_error(StatusCode::CONFLICT, message))
 }
 
 fn not_connected(nodes: &[NodeName]) -> String {
@@ -261,21 +264,22 @@ fn not_connected(nodes: &[NodeName]) -> String {
     }
 }
 
-/// A layout whose replicas cannot be reached would keep everybody waiting, and could not be taken back.
-fn reachable(observer: &Observer, next: &Layout) -> Result<(), Refused> {
-    let planner = planner(observer);
-    let lacking = planner.out_of_reach(next);
-    if lacking == 0 {
+/// Fails if a partition would have no reachable quorum in `next`. Such a layout would block requests, and could not be
+/// undone.
+fn require_reachable_replicas(context: &AdminContext, next: &Layout) -> Result<(), AdminError> {
+    let planner = planner(context);
+    let without_quorum = planner.partitions_without_quorum(next);
+    if without_quorum == 0 {
         return Ok(());
     }
     let away: Vec<NodeName> = planner.absent(next).map(NodeName::of).collect();
     let message = format!(
-        "{lacking} of {} partitions would have no quorum: {}. Start the offline nodes (`trellis node list`), or \
+        "{without_quorum} of {} partitions would have no quorum: {}. Start the offline nodes (`trellis node list`), or \
          stage their removal. Nothing was changed",
         next.assignment.len(),
         not_connected(&away)
     );
-    Err(refused(StatusCode::CONFLICT, message))
+    Err(admin_error(StatusCode::CONFLICT, message))
 }
 
 fn lost(other: &Layout) -> String {
@@ -292,9 +296,9 @@ fn lost(other: &Layout) -> String {
     )
 }
 
-fn not_elected(error: &ElectError, named: &BTreeSet<NodeName>) -> Refused {
+fn election_error(error: &ElectError, named: &BTreeSet<NodeName>) -> AdminError {
     let (status, message) = match error {
-        ElectError::Unfit(unfit) => (StatusCode::CONFLICT, explain_unfit(unfit, named)),
+        ElectError::Unfit(cause) => (StatusCode::CONFLICT, explain_candidate_error(cause, named)),
         ElectError::Unreached => (
             StatusCode::SERVICE_UNAVAILABLE,
             format!("{error}; no layout was committed, and the changes remain staged: retry once the nodes are back"),
@@ -313,17 +317,17 @@ fn not_elected(error: &ElectError, named: &BTreeSet<NodeName>) -> Refused {
         ),
         ElectError::Layouts(_) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
     };
-    refused(status, message)
+    admin_error(status, message)
 }
 
-/// The one of `known` that is meant by a beginning of its id.
+/// Finds the node in `known` whose ID starts with `prefix`.
 pub(crate) fn find(known: &BTreeSet<NodeName>, prefix: &str) -> Result<NodeName, StagedError> {
     Staged::default().find(known, prefix)
 }
 
-/// Every node that is known, by its full name.
-fn names(observer: &Observer, knowledge: &Knowledge) -> BTreeSet<NodeName> {
-    let membership = observer.membership();
+/// The full IDs of all known nodes, including those of older layouts.
+fn names(context: &AdminContext, knowledge: &Knowledge) -> BTreeSet<NodeName> {
+    let membership = context.membership();
     let known = membership.known().into_iter().map(|known| known.name);
     let members = knowledge
         .newest_first()
@@ -331,23 +335,23 @@ fn names(observer: &Observer, knowledge: &Knowledge) -> BTreeSet<NodeName> {
     known.chain(members).chain([membership.mine().name]).collect()
 }
 
-fn newest(known: &Known) -> Result<&Layout, Refused> {
-    let none = || refused(StatusCode::INTERNAL_SERVER_ERROR, "this node has no layout".to_owned());
+fn newest(known: &LayoutSnapshot) -> Result<&Layout, AdminError> {
+    let none = || admin_error(StatusCode::INTERNAL_SERVER_ERROR, "this node has no layout".to_owned());
     known.peer.knowledge.newest().ok_or_else(none)
 }
 
-fn file(observer: &Observer) -> PathBuf {
-    observer.data_folder().join(STAGED_FILE)
+fn file(context: &AdminContext) -> PathBuf {
+    context.data_folder().join(STAGED_FILE)
 }
 
-fn load(observer: &Observer) -> Result<Staged, Refused> {
-    Staged::load(&file(observer)).map_err(broken)
+fn load(context: &AdminContext) -> Result<Staged, AdminError> {
+    Staged::load(&file(context)).map_err(internal_error)
 }
 
-fn wrong(error: StagedError) -> Refused {
-    refused(StatusCode::BAD_REQUEST, error.to_string())
+fn bad_request(error: StagedError) -> AdminError {
+    admin_error(StatusCode::BAD_REQUEST, error.to_string())
 }
 
-fn broken(error: impl ToString) -> Refused {
-    refused(StatusCode::INTERNAL_SERVER_ERROR, error.to_string())
+fn internal_error(error: impl ToString) -> AdminError {
+    admin_error(StatusCode::INTERNAL_SERVER_ERROR, error.to_string())
 }

@@ -1,4 +1,4 @@
-//! A planned layout as operators see it: in words and numbers.
+//! Plans the next layout, and converts the plan to a [`Preview`].
 
 use std::collections::BTreeMap;
 
@@ -11,67 +11,69 @@ use trellis_spec::layout::assign::{self, NodeChange};
 use trellis_spec::layout::{Layout, LayoutHash, Member};
 use trellis_spec::quorum::NodeId;
 
-use super::report::{Away, Placement, Preview, PreviewNode, PreviewZone};
+use super::messages::{explain, listed, with_names};
+use super::report::{OfflinePolicy, Placement, Preview, PreviewNode, PreviewZone};
 use super::staged::Staged;
-use super::words::{explain, listed, with_names};
-use super::{broken, names, newest};
-use crate::plan::{Draft, DraftError, Planned, Planner, Room, Stays, Stock, WhyStays};
-use crate::refusal::{Refused, refused};
-use crate::status::observer::Observer;
+use super::{internal_error, names, newest};
+use crate::error::{AdminError, admin_error};
+use crate::plan::{
+    CapacityCheck, Draft, DraftError, PartitionSizes, Planned, Planner, RetainedNode, RetainedNodeReason,
+};
+use crate::status::context::AdminContext;
 use crate::status::transition::Role;
 
-/// What plans for the cluster of a node, as that node sees it.
-pub(super) fn planner(observer: &Observer) -> Planner<'_, impl Fn(&Member) -> bool + Sync> {
-    let is_here = |member: &Member| observer.is_connected(PeerId(member.key));
-    Planner::new(observer.coordinator(), is_here)
+/// Creates a planner that uses this node's view of the cluster.
+pub(super) fn planner(context: &AdminContext) -> Planner<'_, impl Fn(&Member) -> bool + Sync> {
+    let is_reachable = |member: &Member| context.is_connected(PeerId(member.key));
+    Planner::new(context.coordinator(), is_reachable)
 }
 
-/// The next layout for what is staged, and its effects.
-pub(super) async fn planned(observer: &Observer, staged: &Staged) -> Result<(Planned, Preview), Refused> {
-    let planner = planner(observer);
-    let named = names(observer, &planner.known.peer.knowledge);
+/// Plans the next layout for the staged changes, and previews it.
+pub(super) async fn plan_staged(context: &AdminContext, staged: &Staged) -> Result<(Planned, Preview), AdminError> {
+    let planner = planner(context);
+    let named = names(context, &planner.known.peer.knowledge);
     let wanted = staged.wanted(newest(&planner.known)?);
-    let (planned, stay) = planner.plan(&wanted, staged.away == Some(Away::Keep)).await;
-    let why = |Stays { node, why }: &Stays| {
+    let (planned, stay) = planner.plan(&wanted, staged.away == Some(OfflinePolicy::Keep)).await;
+    let why = |RetainedNode { node, why }: &RetainedNode| {
         let why = match why {
-            WhyStays::NoLayout(DraftError::Assign(error)) => with_names(error, &named),
-            WhyStays::NoLayout(error) => explain(error, staged, &named),
-            WhyStays::NoRoom => "the other nodes have no capacity for its data".to_owned(),
-            WhyStays::OthersAway => "its data would go to nodes that are also offline".to_owned(),
+            RetainedNodeReason::NoLayout(DraftError::Assign(error)) => with_names(error, &named),
+            RetainedNodeReason::NoLayout(error) => explain(error, staged, &named),
+            RetainedNodeReason::NoRoom => "the other nodes have no capacity for its data".to_owned(),
+            RetainedNodeReason::OthersAway => "its data would go to nodes that are also offline".to_owned(),
         };
         format!("{}: {why}", listed(&[*node]))
     };
     let stay: Vec<String> = stay.iter().map(why).collect();
     let stays = (!stay.is_empty()).then(|| stay.join("; "));
     let planned = planned.map_err(|error| match (&error, &stays) {
-        (DraftError::Interrupted(error), _) => broken(error),
-        (DraftError::Unchanged, Some(stays)) if staged.is_empty() => refused(
+        (DraftError::Interrupted(error), _) => internal_error(error),
+        (DraftError::Unchanged, Some(stays)) if staged.is_empty() => admin_error(
             StatusCode::CONFLICT,
             format!("nothing is staged, and the offline nodes cannot be left out. {stays}"),
         ),
-        (error, _) => refused(StatusCode::CONFLICT, explain(error, staged, &named)),
+        (error, _) => admin_error(StatusCode::CONFLICT, explain(error, staged, &named)),
     })?;
-    let preview = previewed(observer, &planned);
+    let preview = build_preview(context, &planned);
     Ok((planned, Preview { stays, ..preview }))
 }
 
-/// The effects of a planned layout now: how long copying will take, and which nodes are away.
-pub(super) fn previewed(observer: &Observer, Planned { draft, stock }: &Planned) -> Preview {
-    let per_s = observer.coordinator().limits.sync_busy_bytes_per_s.max(1);
-    let planner = planner(observer);
+/// Previews a planned layout, including the estimated duration of the migration and the nodes that are not connected.
+pub(super) fn build_preview(context: &AdminContext, Planned { draft, stock }: &Planned) -> Preview {
+    let per_s = context.coordinator().limits.sync_busy_bytes_per_s.max(1);
+    let planner = planner(context);
     let away = planner
         .absent(&draft.next)
         .map(|member| NodeName::of(member).to_string());
     Preview {
-        seconds_while_serving: draft.most_bytes(stock) / per_s,
+        seconds_while_serving: draft.max_bytes_per_node(stock) / per_s,
         not_connected: away.collect(),
         ..draft.preview(stock)
     }
 }
 
 impl Draft {
-    /// It in words and numbers, where there is so much of what it moves.
-    pub fn preview(&self, stock: &Stock) -> Preview {
+    /// Describes the effects of this draft, given the sizes of the partitions.
+    pub fn preview(&self, stock: &PartitionSizes) -> Preview {
         let (next, plan) = (&self.next, &self.plan);
         let mut nodes: Vec<PreviewNode> = plan
             .nodes
@@ -96,13 +98,13 @@ impl Draft {
             copies: nodes.iter().map(|node| node.copies).sum(),
             seconds_while_serving: 0,
             bytes_to_move_at_most: plan.bytes_to_move_at_most,
-            room: Room::of(&self.newest, next, stock),
+            room: CapacityCheck::of(&self.newest, next, stock),
             left: plan.left.len(),
             nodes,
             zones: plan.zones.iter().map(zone).collect(),
             follows: Placement::Proven,
             not_connected: Vec::new(),
-            hash: hex(&who_gets_what(next)),
+            hash: hex(&assignment_hash(next)),
             stays: None,
             left_out: self.left_out().map(|member| NodeName::of(member).to_string()).collect(),
             stuck: None,
@@ -110,7 +112,7 @@ impl Draft {
         }
     }
 
-    fn node(&self, id: NodeId, node: &NodeChange, stock: &Stock) -> Option<PreviewNode> {
+    fn node(&self, id: NodeId, node: &NodeChange, stock: &PartitionSizes) -> Option<PreviewNode> {
         let stays = self.next.member(id);
         let member: &Member = stays.or_else(|| self.newest.member(id))?;
         let NodeChange { zone, change } = node;
@@ -128,12 +130,12 @@ impl Draft {
     }
 }
 
-/// A hash that stays the same while data move.
-fn who_gets_what(next: &Layout) -> LayoutHash {
-    let told = Layout {
+/// A hash of the layout that omits the fields which change during a migration, so that a preview remains valid.
+fn assignment_hash(next: &Layout) -> LayoutHash {
+    let stable = Layout {
         barred: BTreeMap::new(),
         proof: assign::Proof::default(),
         ..next.clone()
     };
-    told.hash()
+    stable.hash()
 }

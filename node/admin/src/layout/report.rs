@@ -1,10 +1,10 @@
-//! What is said about layouts, in the very types that travel.
+//! The request and response types of the layout routes.
 
 use serde::{Deserialize, Serialize};
 use trellis_cluster::{Missing, WorkerReport};
 use trellis_config::Redundancy;
 
-use crate::plan::{Copies, Losses, Room};
+use crate::plan::{CapacityCheck, Losses, MigrationSize};
 use crate::status::NodeStatus;
 use crate::status::transition::{LayoutState, Role, RoleReport, Stuck, Transition};
 
@@ -45,11 +45,12 @@ pub struct LayoutReport {
     /// The changes that are staged on this node.
     pub staged: StagedReport,
     /// The nodes that recently reported that they are copying data for the current layout.
-    pub moving: Vec<NodeMoving>,
+    pub moving: Vec<NodeMigration>,
 }
 
 impl LayoutReport {
-    /// If nothing moves any more: nodes that lack something and cannot be reached.
+    /// The unreachable nodes that are missing data, if the migration waits only for them. Empty if the migration is
+    /// complete, and `None` while data is still being copied.
     pub fn only_waits_for(&self) -> Option<Vec<RoleReport>> {
         match Transition::of(self.state, &self.roles) {
             Transition::Moving | Transition::Copying { .. } => None,
@@ -65,7 +66,7 @@ impl LayoutReport {
 /// The data that a node still has to copy for the current layout.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "NodeMigration"))]
-pub struct NodeMoving {
+pub struct NodeMigration {
     /// The node ID.
     pub id: String,
     /// The number of row and block partitions that the node has not synced yet.
@@ -128,12 +129,12 @@ pub enum Change {
         zone_redundancy: Option<Redundancy>,
         /// How to treat nodes that have been offline for a long time. Applies only to the next layout.
         #[serde(default)]
-        away: Option<Away>,
+        away: Option<OfflinePolicy>,
     },
 }
 
 impl Change {
-    /// The nodes that it names.
+    /// The node references in this change.
     pub(super) fn nodes_mut(&mut self) -> Vec<&mut String> {
         match self {
             Change::Assign { node, .. } | Change::Remove { node } => vec![node],
@@ -147,7 +148,7 @@ impl Change {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "OfflinePolicy"))]
 #[serde(rename_all = "kebab-case")]
-pub enum Away {
+pub enum OfflinePolicy {
     /// Their data is assigned to other nodes.
     LeaveOut,
     /// They keep their data, and the cluster waits for them to return.
@@ -165,7 +166,7 @@ pub struct StagedReport {
     /// The new zone redundancy, if it changes.
     pub zone_redundancy: Option<Redundancy>,
     /// How to treat nodes that have been offline for a long time, if specified.
-    pub away: Option<Away>,
+    pub away: Option<OfflinePolicy>,
 }
 
 /// A staged change to the role of a node.
@@ -212,13 +213,13 @@ pub struct Preview {
     /// The number of partition replicas that have to be copied to another node.
     pub moves: u64,
     /// The amount of data that those replicas currently hold.
-    pub copies: Copies,
+    pub copies: MigrationSize,
     /// The estimated duration of the migration under client load, which throttles it.
     pub seconds_while_serving: u64,
     /// The amount of data to copy if all partitions were full.
     pub bytes_to_move_at_most: u64,
     /// Whether the stored data fits in the new layout.
-    pub room: Room,
+    pub room: CapacityCheck,
     /// The number of partitions that cannot move until the current migration finishes.
     pub left: usize,
     /// The effects on each node.
@@ -261,7 +262,7 @@ pub struct PreviewNode {
     /// The number of partitions that move off the node.
     pub loses: u64,
     /// The data that has to be copied to the node.
-    pub copies: Copies,
+    pub copies: MigrationSize,
 }
 
 /// The effects of a new layout on one zone.
@@ -300,7 +301,7 @@ pub struct Applied {
     /// The number of partition replicas that have to be copied to another node.
     pub moves: u64,
     /// The amount of data that those replicas hold.
-    pub copies: Copies,
+    pub copies: MigrationSize,
 }
 
 /// A request to force a layout that has the staged changes and excludes permanently lost nodes.
@@ -364,7 +365,7 @@ pub struct History {
     /// The layouts, newest first.
     pub versions: Vec<VersionReport>,
     /// The nodes that recently reported that they are copying data for the current layout.
-    pub moving: Vec<NodeMoving>,
+    pub moving: Vec<NodeMigration>,
     /// The partitions that currently cannot be migrated.
     pub stuck: Option<Stuck>,
 }

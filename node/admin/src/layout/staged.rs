@@ -1,4 +1,4 @@
-//! Changes that were asked for and not made yet. They lie in a file of this node alone.
+//! Staged layout changes. They are stored in a file on this node only.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -7,65 +7,65 @@ use serde::{Deserialize, Serialize};
 use trellis_cluster::folder::NodeName;
 use trellis_config::Redundancy;
 use trellis_env::secret_file::{self, SecretFileError};
-use trellis_spec::layout::{Layout, Member, Wanted};
+use trellis_spec::layout::{Layout, LayoutRequirements, Member};
 use trellis_spec::quorum::NodeId;
 
-use super::report::{Away, Change, NewRole, StagedReport};
-use super::words::{listed, short};
+use super::messages::{listed, short};
+use super::report::{Change, NewRole, OfflinePolicy, StagedReport};
 use crate::status::transition::Role;
 
 const NAME_MAX_BYTES: usize = 64;
 const TAGS_MAX: usize = 16;
 
-/// Changes that were asked for and not made yet.
+/// Layout changes that were requested but not yet applied.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Staged {
-    /// What becomes of nodes.
+    /// The change for each affected node.
     pub nodes: BTreeMap<NodeName, StagedNode>,
-    /// Replicas of everything.
+    /// The new replication factor.
     pub replication_factor: Option<u8>,
-    /// In how many zones.
+    /// The new number of zones that the replicas of each partition span.
     pub zone_redundancy: Option<Redundancy>,
-    /// What becomes of nodes that have been away for long; nothing: they are left out.
-    pub away: Option<Away>,
+    /// How to treat nodes that have been offline for a long time. If `None`, they are left out.
+    pub away: Option<OfflinePolicy>,
 }
 
-/// What becomes of a node.
+/// The staged change for one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "change")]
 pub enum StagedNode {
-    /// It gets this role.
+    /// The node is assigned a role.
     Assign {
-        /// Its zone.
+        /// The zone of the node.
         zone: String,
-        /// What it does.
+        /// The new role.
         role: Role,
-        /// Words for people.
+        /// Free-form labels.
         tags: Vec<String>,
     },
-    /// It leaves.
+    /// The node is removed from the layout.
     Remove,
 }
 
-/// Why a change was not staged. What was staged before still is.
+/// The reason why a change was not staged. Previously staged changes are unaffected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StagedError {
-    /// Nobody is called like that.
+    /// No node ID starts with this prefix.
     #[error(
         "no node matches {0}. `trellis node list` shows the known nodes; to add another one, run `trellis node id` \
          on it and then `trellis node connect ID@HOST:PORT` here"
     )]
     UnknownNode(String),
-    /// Several are.
+    /// Several node IDs start with the prefix.
     #[error("several node IDs start with {prefix}: {}; use a longer prefix", listed(candidates))]
     Ambiguous {
-        /// What was written.
+        /// The prefix that was given.
         prefix: String,
-        /// Who may be meant.
+        /// The matching nodes.
         candidates: Vec<NodeName>,
     },
-    /// It is the key of a node of the layout, with another disk.
+    /// The node has the key of a node in the layout, but a different disk.
     #[error(
         "node {} has the key of node {}, which is in the layout with a different disk; create a new node with \
          `trellis node init` in an empty directory, or remove the old node from the layout and retry",
@@ -73,44 +73,44 @@ pub enum StagedError {
         short(old)
     )]
     SameKey {
-        /// Whom the layout names.
+        /// The node in the layout.
         old: NodeName,
-        /// Who is to be assigned.
+        /// The node that was to be assigned a role.
         new: NodeName,
     },
-    /// A node without a role needs all of one.
+    /// The node has no role yet, and the change does not specify both a zone and a role.
     #[error("node {} has no role yet: specify --zone ZONE and --capacity SIZE, or --gateway", short(.0))]
     Incomplete(NodeName),
-    /// A node that is not in the layout cannot leave it.
+    /// The node to remove or replace is not in the layout.
     #[error("node {} has no role in the layout, so there is nothing to remove", short(.0))]
     NotAMember(NodeName),
-    /// A node that has a role of its own cannot take another one's.
+    /// The replacement node already has a role.
     #[error(
         "node {} already has a role; to move another node's data to it, stage the removal of that node, and increase \
          this node's capacity with `trellis layout assign`",
         short(.0)
     )]
     HasRole(NodeName),
-    /// It is refused for good.
+    /// The node was declared lost, and can never have a role again.
     #[error(
         "node {} was declared lost when a layout was forced, and can never have a role again. To reuse its machine, \
          create a new node there with `trellis node init` in an empty directory, start it, and assign the role to it",
         short(.0)
     )]
     Lost(NodeName),
-    /// A text is too long, or odd.
+    /// A zone or tag is empty, is too long, or contains control characters.
     #[error("{0:?} is not a name of 1 to {NAME_MAX_BYTES} bytes without control characters")]
     Name(String),
     /// There are too many tags.
     #[error("a node has at most {TAGS_MAX} tags")]
     Tags,
-    /// Nothing would change.
+    /// The change specifies no setting.
     #[error("specify a change: --replication-factor N, --zone-redundancy K, or --away keep")]
     Nothing,
 }
 
 impl Staged {
-    /// What the file says; nothing if there is none.
+    /// Reads the staged changes from a file. A missing file means that nothing is staged.
     pub fn load(file: &Path) -> Result<Self, SecretFileError> {
         match std::fs::read_to_string(file) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Staged::default()),
@@ -121,7 +121,7 @@ impl Staged {
         }
     }
 
-    /// Writes the file.
+    /// Writes the staged changes to a file.
     pub fn save(&self, file: &Path) -> Result<(), SecretFileError> {
         let text = serde_json::to_string_pretty(self).map_err(std::io::Error::from);
         secret_file::write_public(file, &text.map_err(secret_file::failed(file))?)
@@ -132,7 +132,7 @@ impl Staged {
         *self == Staged::default()
     }
 
-    /// Takes one change in. `known` are all nodes that it may name, and `lost` those that cannot get a role.
+    /// Stages one change. `known` are the nodes that it may refer to, and `lost` are those that cannot get a role.
     pub fn take(
         &mut self,
         newest: &Layout,
@@ -183,7 +183,7 @@ impl Staged {
         Ok(())
     }
 
-    /// The new node becomes what the old one is, and the old one leaves.
+    /// Assigns the zone, role and tags of `old` to `new`, and removes `old`.
     fn replace(&mut self, newest: &Layout, old: NodeName, new: NodeName) -> Result<(), StagedError> {
         let Some((zone, role, tags)) = self.before(newest, &old) else {
             return Err(StagedError::NotAMember(old));
@@ -201,7 +201,7 @@ impl Staged {
         Ok(())
     }
 
-    /// What is staged of a node, over what it is.
+    /// The zone, role and tags of a node. A staged assignment takes precedence over the layout.
     fn before(&self, newest: &Layout, name: &NodeName) -> Option<(String, Role, Vec<String>)> {
         match self.nodes.get(name) {
             Some(StagedNode::Assign { zone, role, tags }) => Some((zone.clone(), *role, tags.clone())),
@@ -215,25 +215,25 @@ impl Staged {
         }
     }
 
-    /// The node that is meant by a beginning of its id.
+    /// Finds the known or staged node whose ID starts with `prefix`.
     pub fn find(&self, known: &BTreeSet<NodeName>, prefix: &str) -> Result<NodeName, StagedError> {
         let all = known.iter().chain(self.nodes.keys());
-        let meant: BTreeSet<NodeName> = all
+        let matches: BTreeSet<NodeName> = all
             .filter(|name| name.to_string().starts_with(prefix))
             .copied()
             .collect();
-        let mut meant = meant.into_iter();
-        match (meant.next(), meant.next()) {
+        let mut matches = matches.into_iter();
+        match (matches.next(), matches.next()) {
             (Some(name), None) if !prefix.is_empty() => Ok(name),
             (None, _) => Err(StagedError::UnknownNode(prefix.to_owned())),
             (Some(first), second) => Err(StagedError::Ambiguous {
                 prefix: prefix.to_owned(),
-                candidates: [first].into_iter().chain(second).chain(meant).collect(),
+                candidates: [first].into_iter().chain(second).chain(matches).collect(),
             }),
         }
     }
 
-    /// What is given, over what is staged, over what is.
+    /// Builds an assignment. Each omitted field keeps its staged value, or else its value in the layout.
     fn assigned(
         &self,
         newest: &Layout,
@@ -261,8 +261,8 @@ impl Staged {
         Ok(StagedNode::Assign { zone, role, tags })
     }
 
-    /// What the next layout is to provide.
-    pub fn wanted(&self, newest: &Layout) -> Wanted {
+    /// The requirements for the next layout: the newest layout with the staged changes applied.
+    pub fn wanted(&self, newest: &Layout) -> LayoutRequirements {
         let stays = |member: &&Member| !self.nodes.contains_key(&NodeName::of(member));
         let mut members: Vec<Member> = newest.members.iter().filter(stays).cloned().collect();
         let assigned = self.nodes.iter().filter_map(|(name, node)| match node {
@@ -277,7 +277,7 @@ impl Staged {
             StagedNode::Remove => None,
         });
         members.extend(assigned);
-        Wanted {
+        LayoutRequirements {
             members,
             replication_factor: self.replication_factor.unwrap_or(newest.replication_factor),
             redundancy: self
@@ -286,7 +286,7 @@ impl Staged {
         }
     }
 
-    /// What is different from the layout that is.
+    /// Reports the staged changes that differ from the newest layout.
     pub fn report(&self, newest: &Layout) -> StagedReport {
         let is_new = |(name, node): &(&NodeName, &StagedNode)| match node {
             StagedNode::Assign { zone, role, tags } => newest.member(name.id()).is_none_or(|member| {

@@ -6,15 +6,15 @@ use trellis_cluster::Usage;
 use trellis_store::{BucketMove, ShardMove};
 
 use super::gauges::Gauges;
-use crate::Observer;
+use crate::AdminContext;
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-struct Named {
+struct BucketLabels {
     bucket: String,
 }
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-struct InStage {
+struct MoveLabels {
     bucket: String,
     stage: &'static str,
 }
@@ -28,8 +28,8 @@ pub(super) struct BucketFigures {
     moves: Vec<BucketMove>,
 }
 
-pub(super) async fn look(observer: &Observer) -> BucketFigures {
-    let store = observer.store();
+pub(super) async fn collect_figures(context: &AdminContext) -> BucketFigures {
+    let store = context.store();
     let buckets = store.all_buckets().await.unwrap_or_default();
     let (usage, moves) = join(store.usage(&buckets), store.shard_moves(&buckets)).await;
     let usage = buckets
@@ -46,20 +46,20 @@ pub(super) async fn look(observer: &Observer) -> BucketFigures {
     }
 }
 
-pub(super) fn tell(gauges: &mut Gauges<'_>, buckets: &BucketFigures) {
+pub(super) fn register(gauges: &mut Gauges<'_>, buckets: &BucketFigures) {
     register_usage(gauges, &buckets.usage);
     register_shards(gauges, &buckets.shards, &buckets.moves);
 }
 
 fn register_shards(gauges: &mut Gauges<'_>, shards: &[(String, u64)], moves: &[BucketMove]) {
-    let named = |bucket: &str| Named {
+    let named = |bucket: &str| BucketLabels {
         bucket: bucket.to_owned(),
     };
     let counts = shards.iter().map(|(bucket, count)| (named(bucket), *count));
     gauges.each("bucket_shards", "Number of shards of a bucket", counts);
     let stages = moves.iter().map(|BucketMove { bucket, moving }| {
         let (bucket, stage) = (bucket.clone(), moving.stage.name());
-        (InStage { bucket, stage }, 1)
+        (MoveLabels { bucket, stage }, 1)
     });
     gauges.each(
         "bucket_move_in_progress",
@@ -92,7 +92,7 @@ fn register_usage(gauges: &mut Gauges<'_>, buckets: &[(String, Usage)]) {
     let each = |count: fn(&Usage) -> u64| {
         buckets.iter().map(move |(name, usage)| {
             let bucket = name.clone();
-            (Named { bucket }, count(usage))
+            (BucketLabels { bucket }, count(usage))
         })
     };
     gauges.each(

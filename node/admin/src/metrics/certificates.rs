@@ -4,7 +4,7 @@ use prometheus_client::encoding::EncodeLabelSet;
 use trellis_s3api::front::WallTime;
 
 use super::gauges::Gauges;
-use crate::Observer;
+use crate::AdminContext;
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 struct FileLabels {
@@ -20,11 +20,11 @@ pub(super) struct CertificateFigures {
     pub(super) expiries: Vec<(String, u64)>,
 }
 
-pub(super) fn look(observer: &Observer) -> CertificateFigures {
-    let Some(certificates) = observer.certificates() else {
+pub(super) fn collect_figures(context: &AdminContext) -> CertificateFigures {
+    let Some(certificates) = context.certificates() else {
         return CertificateFigures::default();
     };
-    let now = WallTime::from_seconds((observer.now_ms() / 1000).cast_signed());
+    let now = WallTime::from_seconds((context.now_ms() / 1000).cast_signed());
     let expiries = certificates.expiries().into_iter();
     let expiries = expiries.map(|(file, end)| (file.display().to_string(), end.seconds().max(0).cast_unsigned()));
     CertificateFigures {

@@ -1,7 +1,7 @@
-//! Is every copy where it should be?
+//! Metrics for replication and repair.
 
 use prometheus_client::encoding::EncodeLabelSet;
-use trellis_cluster::Evidence;
+use trellis_cluster::ReplicaReport;
 
 use super::gauges::Gauges;
 use crate::{Cause, HealthReport, RedundancyState};
@@ -11,8 +11,8 @@ struct ReasonLabel {
     reason: String,
 }
 
-/// What all nodes said of their copies.
-pub(super) fn tell(gauges: &mut Gauges<'_>, health: &HealthReport) {
+/// Registers the replication state of the cluster, as reported by all nodes.
+pub(super) fn register(gauges: &mut Gauges<'_>, health: &HealthReport) {
     let copies = &health.redundancy;
     gauges.one("serving", "1 while the node serves clients", health.serving.into());
     let is_full = copies.state == RedundancyState::Full;
@@ -66,8 +66,8 @@ pub(super) fn tell(gauges: &mut Gauges<'_>, health: &HealthReport) {
     gauges.each("copies_lacking", lacking, causes);
 }
 
-/// What this node found wrong with its own copies since it started.
-pub(super) fn tell_repairs(gauges: &mut Gauges<'_>, evidence: &Evidence) {
+/// Registers the corrupt, repaired and lost data that this node has found since it started.
+pub(super) fn register_repairs(gauges: &mut Gauges<'_>, evidence: &ReplicaReport) {
     let damaged = "Corrupt blocks found on the disks of this node";
     gauges.total("damaged_blocks", damaged, evidence.damaged_blocks);
     let repaired = "Bytes that this node repaired from other replicas";

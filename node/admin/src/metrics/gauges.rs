@@ -1,4 +1,4 @@
-//! Registers numbers that were just looked up.
+//! Helpers for metrics whose values are read at scrape time.
 
 use std::fmt::Debug;
 use std::hash::Hash;
@@ -10,33 +10,33 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::Registry;
 
-/// See the module.
+/// Registers fixed values in the registry of one scrape.
 pub(super) struct Gauges<'a>(pub(super) &'a mut Registry);
 
-/// What labels are.
+/// The bounds that `prometheus_client` requires of a label set.
 pub(super) trait Labels: EncodeLabelSet + Clone + Debug + Hash + Eq + Send + Sync + 'static {}
 
 impl<L: EncodeLabelSet + Clone + Debug + Hash + Eq + Send + Sync + 'static> Labels for L {}
 
 impl Gauges<'_> {
-    /// A number.
+    /// Registers a gauge.
     pub(super) fn one(&mut self, name: &str, help: &str, value: u64) {
         self.0.register(name, help, ConstGauge::new(value));
     }
 
-    /// A number that is left out while it is not known.
+    /// Registers a gauge, unless its value is unknown.
     pub(super) fn known(&mut self, name: &str, help: &str, value: Option<u64>) {
         if let Some(value) = value {
             self.one(name, help, value);
         }
     }
 
-    /// What only grows, as long as the process lives; `_total` is added to the name.
+    /// Registers a counter. `_total` is appended to the name.
     pub(super) fn total(&mut self, name: &str, help: &str, value: u64) {
         self.0.register(name, help, ConstCounter::new(value));
     }
 
-    /// A number for each of some things.
+    /// Registers a gauge for each label set.
     pub(super) fn each<L: Labels>(&mut self, name: &str, help: &str, values: impl IntoIterator<Item = (L, u64)>) {
         let family = Family::<L, Gauge>::default();
         for (labels, value) in values {
@@ -46,7 +46,7 @@ impl Gauges<'_> {
         self.0.register(name, help, family);
     }
 
-    /// A time for each of some things.
+    /// Registers a floating-point gauge, in seconds, for each label set.
     pub(super) fn each_time<L: Labels>(&mut self, name: &str, help: &str, values: impl IntoIterator<Item = (L, f64)>) {
         let family = Family::<L, Gauge<f64, AtomicU64>>::default();
         for (labels, value) in values {
@@ -55,7 +55,7 @@ impl Gauges<'_> {
         self.0.register(name, help, family);
     }
 
-    /// What only grows, for each of some things; `_total` is added to the name.
+    /// Registers a counter for each label set. `_total` is appended to the name.
     pub(super) fn each_total<L: Labels>(&mut self, name: &str, help: &str, values: impl IntoIterator<Item = (L, u64)>) {
         let family = Family::<L, Counter>::default();
         for (labels, value) in values {

@@ -1,9 +1,9 @@
-//! The layout: which one, what moves, what is staged.
+//! Metrics for active layouts, migration progress and staged changes.
 
 use super::gauges::Gauges;
 use crate::layout::{LayoutReport, StagedReport};
 
-pub(super) fn tell(gauges: &mut Gauges<'_>, layout: &LayoutReport) {
+pub(super) fn register(gauges: &mut Gauges<'_>, layout: &LayoutReport) {
     let active = "Number of active layouts; 1 unless data is being migrated";
     gauges.one("layouts_active", active, layout.active.len() as u64);
     let shares = "Replicas of row and block partitions in the current layout";

@@ -1,5 +1,8 @@
-//! Numbers for Prometheus: what clients asked and how long it took, and how the node, its disks, its links and its copies
-//! are. What is counted while requests are served is [`Metrics`]; all else is looked up when Prometheus asks.
+//! Prometheus metrics: client requests and their latency, and the state of the node, its disks, its peer connections
+//! and its replicas.
+//!
+//! [`Metrics`] is updated as requests are served. All other values are read at scrape time. `docs/reference/metrics.md`
+//! must describe every metric, which a test checks.
 
 mod buckets;
 mod certificates;
@@ -29,49 +32,48 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::{Registry, Unit};
 use trellis_cluster::events::WebhookStatus;
-use trellis_cluster::{self as cluster, DiskSeen, Evidence, WorkerReport};
+use trellis_cluster::{self as cluster, DiskReport, ReplicaReport, WorkerReport};
 use trellis_s3api::access::rate::Rates;
-use trellis_s3api::front::Served;
+use trellis_s3api::front::RequestMetrics;
 use trellis_storage::Inodes;
 
 use crate::layout::{self as layouts, LayoutReport};
-use crate::{Assessment, HealthReport, NodeStatus, Observer, StorageStatus, UploadsStatus};
+use crate::{AdminContext, Assessment, HealthReport, NodeStatus, StorageStatus, UploadsStatus};
 use gauges::Gauges;
-pub use serving::MetricsPort;
-pub use serving::serve;
+pub use serving::{MetricsPort, serve};
 
-/// What is counted while requests are served. Clones count together.
+/// The counters and histograms of client requests. Clones share them.
 #[derive(Clone, Debug)]
 pub struct Metrics {
-    requests: Family<Answered, Counter>,
-    durations: Family<Asked, Histogram, fn() -> Histogram>,
-    received: Family<Asked, Counter>,
-    sent: Family<Asked, Counter>,
+    requests: Family<ResponseLabels, Counter>,
+    durations: Family<OperationLabels, Histogram, fn() -> Histogram>,
+    received: Family<OperationLabels, Counter>,
+    sent: Family<OperationLabels, Counter>,
     rates: Arc<Rates>,
 }
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-struct Asked {
+struct OperationLabels {
     operation: &'static str,
 }
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-struct Answered {
+struct ResponseLabels {
     operation: &'static str,
     code: u16,
 }
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-struct Slowed {
+struct KeyLabels {
     key: String,
 }
 
-fn slowed_key((key, count): &(String, u64)) -> (Slowed, u64) {
-    (Slowed { key: key.clone() }, *count)
+fn key_sample((key, count): &(String, u64)) -> (KeyLabels, u64) {
+    (KeyLabels { key: key.clone() }, *count)
 }
 
 impl Metrics {
-    /// Of a node where access keys may ask for this much.
+    /// Creates the metrics. `rates` supplies the number of requests that were rejected by rate limits.
     pub fn new(rates: Arc<Rates>) -> Self {
         // From 0.5 ms to 16 s.
         let buckets: fn() -> Histogram = || Histogram::new(exponential_buckets(0.000_5, 2.0, 16));
@@ -84,27 +86,27 @@ impl Metrics {
         }
     }
 
-    /// A request was answered.
-    pub fn count(&self, served: Served) {
-        let Served {
+    /// Records a completed request.
+    pub fn count(&self, served: RequestMetrics) {
+        let RequestMetrics {
             operation,
             status: code,
             took,
             received_bytes,
             sent_bytes,
         } = served;
-        let asked = Asked { operation };
-        self.requests.get_or_create(&Answered { operation, code }).inc();
-        self.durations.get_or_create(&asked).observe(took.as_secs_f64());
+        let labels = OperationLabels { operation };
+        self.requests.get_or_create(&ResponseLabels { operation, code }).inc();
+        self.durations.get_or_create(&labels).observe(took.as_secs_f64());
         for (bytes, family) in [(received_bytes, &self.received), (sent_bytes, &self.sent)] {
             if bytes > 0 {
-                family.get_or_create(&asked).inc_by(bytes);
+                family.get_or_create(&labels).inc_by(bytes);
             }
         }
     }
 
-    /// Everything, as Prometheus reads it.
-    fn text(&self, seen: &Seen) -> String {
+    /// Encodes all metrics in the Prometheus text format.
+    fn text(&self, snapshot: &Snapshot) -> String {
         let mut registry = Registry::with_prefix("trellis");
         let requests = "Completed S3 and K2V requests";
         registry.register("s3_requests", requests, self.requests.clone());
@@ -117,32 +119,36 @@ impl Metrics {
         let version = vec![("version", env!("CARGO_PKG_VERSION"))];
         registry.register("build", "Version of Trellis", Info::new(version));
         let mut gauges = Gauges(&mut registry);
-        gauges.one("uptime_seconds", "Time since the node started", seen.uptime.as_secs());
-        verdict::register(&mut gauges, &seen.overall);
-        copies::tell(&mut gauges, &seen.health);
-        copies::tell_repairs(&mut gauges, &seen.evidence);
-        storage::tell(&mut gauges, &seen.storage, &seen.data_folder);
-        storage::tell_disks(&mut gauges, &seen.disks);
-        storage::register_inodes(&mut gauges, &seen.inodes);
-        storage::tell_uploads(&mut gauges, seen.uploads.as_ref());
+        gauges.one(
+            "uptime_seconds",
+            "Time since the node started",
+            snapshot.uptime.as_secs(),
+        );
+        verdict::register(&mut gauges, &snapshot.overall);
+        copies::register(&mut gauges, &snapshot.health);
+        copies::register_repairs(&mut gauges, &snapshot.evidence);
+        storage::register(&mut gauges, &snapshot.storage, &snapshot.data_folder);
+        storage::register_disks(&mut gauges, &snapshot.disks);
+        storage::register_inodes(&mut gauges, &snapshot.inodes);
+        storage::register_uploads(&mut gauges, snapshot.uploads.as_ref());
         gauges.one(
             "layout_version",
             "Latest layout version known to this node",
-            seen.layout_version,
+            snapshot.layout_version,
         );
-        if let Some(layout) = &seen.layout {
-            layout::tell(&mut gauges, layout);
+        if let Some(layout) = &snapshot.layout {
+            layout::register(&mut gauges, layout);
         }
-        nodes::tell(&mut gauges, &seen.nodes);
-        workers::tell(&mut gauges, &seen.workers);
-        buckets::tell(&mut gauges, &seen.buckets);
-        webhooks::tell(&mut gauges, &seen.webhooks);
+        nodes::register(&mut gauges, &snapshot.nodes);
+        workers::register(&mut gauges, &snapshot.workers);
+        buckets::register(&mut gauges, &snapshot.buckets);
+        webhooks::register(&mut gauges, &snapshot.webhooks);
         let slowed = "Requests rejected because their access key exceeded its rate limit";
-        gauges.each_total("s3_slowed_requests", slowed, seen.slowed.iter().map(slowed_key));
-        certificates::register(&mut gauges, &seen.certificates);
+        gauges.each_total("s3_slowed_requests", slowed, snapshot.slowed.iter().map(key_sample));
+        certificates::register(&mut gauges, &snapshot.certificates);
         let corrupt = "Corrupt rows on this node that have not been repaired";
-        gauges.one("corrupt_rows", corrupt, seen.corrupt_rows);
-        let [ended, rounds] = seen.lifecycle;
+        gauges.one("corrupt_rows", corrupt, snapshot.corrupt_rows);
+        let [ended, rounds] = snapshot.lifecycle;
         gauges.total(
             "lifecycle_ended",
             "Objects expired and multipart uploads aborted by lifecycle rules on this node",
@@ -157,64 +163,65 @@ impl Metrics {
     }
 }
 
-/// The node, its disks, its links and its copies, when Prometheus asked.
-struct Seen {
+/// The state of the node, its disks, its peer connections and its replicas at the time of a scrape.
+struct Snapshot {
     uptime: Duration,
     overall: Assessment,
     health: HealthReport,
-    evidence: Evidence,
+    evidence: ReplicaReport,
     data_folder: PathBuf,
     storage: StorageStatus,
-    disks: Vec<DiskSeen>,
+    disks: Vec<DiskReport>,
     inodes: Vec<(String, Inodes)>,
     uploads: Option<UploadsStatus>,
     layout_version: u64,
-    /// Nothing where what is staged cannot be read.
+    /// `None` if the staged changes cannot be read.
     layout: Option<LayoutReport>,
     nodes: Vec<NodeStatus>,
     workers: Vec<WorkerReport>,
     buckets: buckets::BucketFigures,
     webhooks: Vec<WebhookStatus>,
-    /// Access keys that asked for too much, and how often they were refused.
+    /// The number of rate-limited requests of each access key.
     slowed: Vec<(String, u64)>,
-    /// What lifecycle rules ended, and rounds of that.
+    /// The number of objects and uploads that lifecycle rules have expired or aborted, and the number of completed
+    /// runs.
     lifecycle: [u64; 2],
     certificates: certificates::CertificateFigures,
     corrupt_rows: u64,
 }
 
-impl Seen {
-    async fn of(observer: &Observer, metrics: &Metrics) -> Self {
+impl Snapshot {
+    async fn of(context: &AdminContext, metrics: &Metrics) -> Self {
         let cluster = async {
             // The status refreshes the survey that the other two use.
-            let status = observer.recent_status().await;
-            (status, join(observer.health_report(), layouts::show(observer)).await)
+            let status = context.recent_status().await;
+            (status, join(context.health_report(), layouts::show(context)).await)
         };
         let ((status, (health, layout)), buckets, inodes) =
-            join3(cluster, buckets::look(observer), observer.inodes()).await;
+            join3(cluster, buckets::collect_figures(context), context.inodes()).await;
         let own = status.disks.into_iter().filter(|node| node.id == status.id);
-        let lifecycle = observer.store().lifecycle_work();
-        let refused = metrics.rates.refused().into_iter();
-        Seen {
-            uptime: observer.uptime(),
+        let lifecycle = context.store().lifecycle_work();
+        let rate_limited = metrics.rates.refused().into_iter();
+        Snapshot {
+            uptime: context.uptime(),
             overall: status.overall,
             health,
-            evidence: observer.evidence(),
-            data_folder: observer.data_folder().to_owned(),
+            evidence: context.evidence(),
+            data_folder: context.data_folder().to_owned(),
             storage: status.storage,
             disks: own.flat_map(|node| node.disks).collect(),
             inodes,
-            uploads: observer.uploads(),
-            layout_version: observer.layouts().newest().0,
+            uploads: context.uploads(),
+            layout_version: context.layouts().newest().0,
             layout: layout.ok(),
             nodes: status.nodes,
-            workers: cluster::worker_reports(observer.coordinator()),
+            workers: cluster::worker_reports(context.coordinator()),
             buckets,
-            webhooks: observer.webhooks(),
-            slowed: refused.map(|(key, count)| (key.0, count)).collect(),
+            webhooks: context.webhooks(),
+            slowed: rate_limited.map(|(key, count)| (key.0, count)).collect(),
             lifecycle: [&lifecycle.ended, &lifecycle.rounds].map(|count| count.load(Ordering::Relaxed)),
-            certificates: certificates::look(observer),
-            corrupt_rows: observer.coordinator().replica.repairs().corrupt.get().count,
+            certificates: certificates::collect_figures(context),
+            corrupt_rows: context.coordinator().replica.repairs().corrupt.get().count,
         }
     }
 }

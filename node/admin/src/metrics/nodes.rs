@@ -1,24 +1,24 @@
-//! The links to the other nodes.
+//! Metrics for peer connections.
 
 use prometheus_client::encoding::EncodeLabelSet;
 
 use super::gauges::Gauges;
 use crate::{LinkState, NodeRole, NodeStatus};
 
-/// The digits of a node's id by which people know it.
+/// The length of an abbreviated node ID.
 const NODE_DIGITS: usize = 16;
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-struct Member {
+struct NodeLabels {
     node: String,
     zone: String,
 }
 
-pub(super) fn tell(gauges: &mut Gauges<'_>, nodes: &[NodeStatus]) {
+pub(super) fn register(gauges: &mut Gauges<'_>, nodes: &[NodeStatus]) {
     let members = nodes
         .iter()
         .filter(|node| matches!(node.role, NodeRole::Storage | NodeRole::Gateway));
-    let members: Vec<(Member, &NodeStatus)> = members.map(|node| (member(node), node)).collect();
+    let members: Vec<(NodeLabels, &NodeStatus)> = members.map(|node| (member(node), node)).collect();
     let each = || members.iter().map(|(member, node)| (member.clone(), *node));
     let is_connected = |node: &NodeStatus| matches!(node.state, LinkState::Connected | LinkState::ThisNode);
     gauges.each(
@@ -39,8 +39,8 @@ pub(super) fn tell(gauges: &mut Gauges<'_>, nodes: &[NodeStatus]) {
     );
 }
 
-fn member(node: &NodeStatus) -> Member {
-    Member {
+fn member(node: &NodeStatus) -> NodeLabels {
+    NodeLabels {
         node: node.id.chars().take(NODE_DIGITS).collect(),
         zone: node.zone.clone(),
     }

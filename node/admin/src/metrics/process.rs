@@ -1,4 +1,4 @@
-//! The process, under the names that Prometheus' own clients use.
+//! Process metrics, under the names that the official Prometheus client libraries use.
 
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
@@ -6,17 +6,17 @@ use prometheus_client::registry::Registry;
 use rustix::param::{clock_ticks_per_second, page_size};
 use rustix::process::{Resource, getrlimit};
 
-/// Fields of `/proc/self/stat` after the name of the program, counted from 0.
+/// Zero-based indexes of the fields that follow the command name in `/proc/self/stat`.
 const USER_TICKS: usize = 11;
 const SYSTEM_TICKS: usize = 12;
 const RESIDENT_PAGES: usize = 21;
 
-/// Nothing where the system does not say.
+/// Reads the process metrics. Those that the operating system does not report are omitted.
 pub(super) fn registry() -> Registry {
     let mut registry = Registry::with_prefix("process");
     if let Some((seconds, bytes)) = std::fs::read_to_string("/proc/self/stat")
         .ok()
-        .and_then(|stat| used(&stat))
+        .and_then(|stat| parse_usage(&stat))
     {
         registry.register(
             "cpu_seconds",
@@ -32,19 +32,19 @@ pub(super) fn registry() -> Registry {
             ConstGauge::new(open.count() as u64),
         );
     }
-    if let Some(most) = getrlimit(Resource::Nofile).current {
+    if let Some(limit) = getrlimit(Resource::Nofile).current {
         registry.register(
             "max_fds",
             "Maximum number of open file descriptors",
-            ConstGauge::new(most),
+            ConstGauge::new(limit),
         );
     }
     registry
 }
 
-/// Seconds of processors, and bytes of memory.
-fn used(stat: &str) -> Option<(f64, u64)> {
-    // The name may have spaces and parentheses in it.
+/// Parses `/proc/self/stat` into CPU time in seconds and resident memory in bytes.
+fn parse_usage(stat: &str) -> Option<(f64, u64)> {
+    // The command name can contain spaces and parentheses.
     let (_, fields) = stat.rsplit_once(") ")?;
     let fields: Vec<&str> = fields.split(' ').collect();
     let number = |field: usize| fields.get(field)?.parse::<u64>().ok();
@@ -58,10 +58,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_with_an_odd_name_is_understood() {
+    fn command_name_with_spaces_and_parentheses_is_parsed() {
         let fields: Vec<String> = (3..=24).map(|field| field.to_string()).collect();
         let stat = format!("7 (a) b) {}", fields.join(" "));
         let expected = (29.0 / clock_ticks_per_second() as f64, 24 * page_size() as u64);
-        assert_eq!(used(&stat), Some(expected));
+        assert_eq!(parse_usage(&stat), Some(expected));
     }
 }

@@ -1,4 +1,4 @@
-//! The port where Prometheus asks.
+//! The HTTP server that Prometheus scrapes.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -19,74 +19,77 @@ use tokio::sync::Semaphore;
 use trellis_env::Env;
 use trellis_s3api::tls::Certificates;
 
-use super::{Metrics, Seen};
-use crate::Observer;
+use super::{Metrics, Snapshot};
+use crate::AdminContext;
 
-/// Where Prometheus looks.
 const PATH: &str = "/metrics";
-/// Those who ask at a time; others wait.
+/// The maximum number of concurrent connections. Further clients wait.
 const CONNECTIONS_MAX: usize = 8;
-/// How long one of them may take.
-const CONNECTION_MAX: Duration = Duration::from_secs(30);
-/// How long after a connection that could not be taken the next one is.
-const RETRY: Duration = Duration::from_millis(100);
+/// The maximum duration of a connection.
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(30);
+/// The delay after a failed `accept`.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Where Prometheus dials.
+/// The port that Prometheus scrapes.
 #[derive(Debug)]
 pub struct MetricsPort {
     /// The listener.
     pub listener: TcpListener,
-    /// What is spoken there is TLS, if there are certificates.
+    /// The certificates, if the port uses TLS.
     pub certificates: Option<Certificates>,
 }
 
-/// Answers Prometheus until the node stops.
-pub async fn serve(env: Env, port: MetricsPort, metrics: Metrics, observer: Observer) {
+/// Serves metrics until the node stops.
+pub async fn serve(env: Env, port: MetricsPort, metrics: Metrics, context: AdminContext) {
     let MetricsPort { listener, certificates } = port;
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    while let Ok(place) = places.clone().acquire_owned().await {
+    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    while let Ok(permit) = permits.clone().acquire_owned().await {
         let Ok((stream, _)) = listener.accept().await else {
-            // The system has no file handles left.
-            env.clock.sleep(RETRY).await;
+            // The process has probably run out of file descriptors.
+            env.clock.sleep(ACCEPT_RETRY_DELAY).await;
             continue;
         };
-        let (clock, metrics, observer) = (env.clone(), metrics.clone(), observer.clone());
+        let (clock, metrics, context) = (env.clone(), metrics.clone(), context.clone());
         let certificates = certificates.clone();
-        let answering = async move {
-            let answering = async {
+        let serving = async move {
+            let serving = async {
                 match certificates {
-                    None => answer(stream, metrics, observer).await,
+                    None => serve_connection(stream, metrics, context).await,
                     Some(certificates) => {
                         if let Some(stream) = certificates.accept_http1(stream).await {
-                            answer(stream, metrics, observer).await;
+                            serve_connection(stream, metrics, context).await;
                         }
                     }
                 }
             };
-            // Who takes longer asks again.
-            let _ = clock.timeout(CONNECTION_MAX, answering).await;
-            drop(place);
+            // A scraper that times out retries on its next scrape.
+            let _ = clock.timeout(CONNECTION_TIMEOUT, serving).await;
+            drop(permit);
         };
-        env.spawner.spawn("metrics", Box::pin(answering));
+        env.spawner.spawn("metrics", Box::pin(serving));
     }
 }
 
-async fn answer(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static, metrics: Metrics, observer: Observer) {
+async fn serve_connection(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    metrics: Metrics,
+    context: AdminContext,
+) {
     let service = service_fn(move |request: Request<Incoming>| {
-        let (metrics, observer) = (metrics.clone(), observer.clone());
-        async move { Ok::<_, Infallible>(respond(&metrics, &observer, &request).await) }
+        let (metrics, context) = (metrics.clone(), context.clone());
+        async move { Ok::<_, Infallible>(respond(&metrics, &context, &request).await) }
     });
-    // What goes wrong on a connection concerns its client alone, who knows.
+    // A connection error affects only this client, which sees it too.
     let _ = http1::Builder::new()
         .keep_alive(false)
         .serve_connection(TokioIo::new(stream), service)
         .await;
 }
 
-async fn respond(metrics: &Metrics, observer: &Observer, request: &Request<Incoming>) -> Response<Full<Bytes>> {
-    let is_right = request.method() == Method::GET && request.uri().path() == PATH;
-    let (status, text) = match is_right {
-        true => (StatusCode::OK, metrics.text(&Seen::of(observer, metrics).await)),
+async fn respond(metrics: &Metrics, context: &AdminContext, request: &Request<Incoming>) -> Response<Full<Bytes>> {
+    let is_scrape = request.method() == Method::GET && request.uri().path() == PATH;
+    let (status, text) = match is_scrape {
+        true => (StatusCode::OK, metrics.text(&Snapshot::of(context, metrics).await)),
         false => (StatusCode::NOT_FOUND, format!("metrics are served at {PATH}\n")),
     };
     let mut response = Response::new(Full::new(text.into()));

@@ -1,4 +1,4 @@
-//! What is told to Prometheus, what the manual explains, and what rules and dashboard ask for are the same.
+//! Checks that the exported metrics match the manual, the alert rules and the dashboard.
 
 use std::collections::BTreeSet;
 use std::iter::repeat_with;
@@ -13,12 +13,12 @@ const MANUAL: &str = include_str!("../../../../docs/reference/metrics.md");
 const ALERTS: &str = include_str!("../../../../deploy/monitoring/alerts.yaml");
 const DASHBOARD: &str = include_str!("../../../../deploy/monitoring/dashboard.json");
 
-/// The names of all numbers: nothing is left out of one of many nodes that nobody chose.
-fn told() -> BTreeSet<String> {
+/// The names of all exported metrics. Some are optional, so this collects them from many random node states.
+fn exported() -> BTreeSet<String> {
     let mut random = fastrand::Rng::with_seed(1);
     let mut choices = Choices::of(repeat_with(|| random.u8(..)).take(1 << 20).collect());
     let metrics = Metrics::new(Arc::default());
-    metrics.count(Served {
+    metrics.count(RequestMetrics {
         operation: "GetObject",
         status: 200,
         took: Duration::from_millis(3),
@@ -28,7 +28,7 @@ fn told() -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for _ in 0..50 {
         let status = status(&mut choices);
-        let seen = Seen {
+        let snapshot = Snapshot {
             uptime: Duration::from_secs(status.uptime_seconds),
             overall: status.overall,
             health: choices.any(),
@@ -52,33 +52,33 @@ fn told() -> BTreeSet<String> {
             },
             corrupt_rows: choices.any(),
         };
-        let text = metrics.text(&seen);
+        let text = metrics.text(&snapshot);
         let types = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));
         names.extend(types.filter_map(|line| Some(line.split(' ').next()?.to_owned())));
     }
     names
 }
 
-/// Words that are names of numbers, as far as they end like one of Prometheus.
-fn asked(text: &str) -> BTreeSet<&str> {
+/// The metric names in a text, without the `_bucket` suffix of histograms.
+fn mentioned(text: &str) -> BTreeSet<&str> {
     let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     let names = words.filter(|word| ["trellis_", "process_"].iter().any(|start| word.starts_with(start)));
     names.map(|name| name.strip_suffix("_bucket").unwrap_or(name)).collect()
 }
 
 #[test]
-fn every_number_is_explained_and_nobody_asks_for_another() {
-    let told = told();
-    let told: BTreeSet<&str> = told.iter().map(String::as_str).collect();
-    assert_eq!(asked(MANUAL), told, "docs/reference/metrics.md");
+fn manual_alerts_and_dashboard_match_the_exported_metrics() {
+    let exported = exported();
+    let exported: BTreeSet<&str> = exported.iter().map(String::as_str).collect();
+    assert_eq!(mentioned(MANUAL), exported, "docs/reference/metrics.md");
     for (text, file) in [(ALERTS, "alerts.yaml"), (DASHBOARD, "dashboard.json")] {
-        let unknown: Vec<_> = asked(text).difference(&told).copied().collect();
+        let unknown: Vec<_> = mentioned(text).difference(&exported).copied().collect();
         assert!(unknown.is_empty(), "{file}: {unknown:?}");
     }
 }
 
 #[test]
-fn every_alert_names_a_page_that_says_what_to_do() {
+fn every_alert_links_to_an_existing_runbook() {
     let docs = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let runbooks = ALERTS.lines().filter_map(|line| line.trim().strip_prefix("runbook: "));
     let pages = runbooks.map(|text| text.rsplit(' ').next().unwrap_or_default().trim_end_matches('"'));

@@ -8,12 +8,12 @@ use super::gauges::Gauges;
 use crate::{Assessment, Verdict};
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-struct State {
+struct StateLabels {
     state: &'static str,
 }
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-struct Kind {
+struct KindLabels {
     kind: String,
 }
 
@@ -21,7 +21,7 @@ pub(super) fn register(gauges: &mut Gauges<'_>, overall: &Assessment) {
     gauges.each(
         "health_state",
         "1 for the current verdict of this node: healthy, degraded or unavailable",
-        Verdict::ALL.map(|verdict| (State { state: verdict.name() }, (verdict == overall.state).into())),
+        Verdict::ALL.map(|verdict| (StateLabels { state: verdict.name() }, (verdict == overall.state).into())),
     );
     let mut counts = BTreeMap::<String, u64>::new();
     for problem in &overall.problems {
@@ -32,6 +32,6 @@ pub(super) fn register(gauges: &mut Gauges<'_>, overall: &Assessment) {
     gauges.each(
         "health_problems",
         "Number of problems behind the verdict, by kind",
-        counts.into_iter().map(|(kind, count)| (Kind { kind }, count)),
+        counts.into_iter().map(|(kind, count)| (KindLabels { kind }, count)),
     );
 }

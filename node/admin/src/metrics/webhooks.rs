@@ -6,15 +6,15 @@ use trellis_cluster::events::WebhookStatus;
 use super::gauges::Gauges;
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-struct Named {
+struct WebhookLabels {
     webhook: String,
 }
 
-pub(super) fn tell(gauges: &mut Gauges<'_>, webhooks: &[WebhookStatus]) {
+pub(super) fn register(gauges: &mut Gauges<'_>, webhooks: &[WebhookStatus]) {
     let each = |count: fn(&WebhookStatus) -> u64| {
         webhooks.iter().map(move |status| {
             let webhook = status.name.clone();
-            (Named { webhook }, count(status))
+            (WebhookLabels { webhook }, count(status))
         })
     };
     let waiting = "Events that are queued for delivery to a webhook";

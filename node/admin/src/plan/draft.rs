@@ -1,40 +1,43 @@
-//! A layout that may follow the newest one, and what it changes.
+//! Drafts a successor to the newest layout.
 
 use std::collections::BTreeSet;
 
 use trellis_env::seeded::NodeRules;
 use trellis_spec::layout::assign::{self, AssignError, Plan, Violation};
-use trellis_spec::layout::{Forced, Knowledge, Layout, Member, Unfit, Wanted, barred, fit, successor};
+use trellis_spec::layout::{
+    CandidateError, Forced, Knowledge, Layout, LayoutRequirements, Member, barred, check_candidate, successor,
+};
 use trellis_spec::quorum::NodeId;
 
-/// The next layout, and what it changes.
+/// A candidate for the next layout, and the changes that it makes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Draft {
-    /// The layout before.
+    /// The newest layout, which the candidate would follow.
     pub newest: Layout,
-    /// The layout.
+    /// The candidate.
     pub next: Layout,
-    /// What it changes.
+    /// The differences between the two layouts.
     pub plan: Plan,
 }
 
-/// Why there is none. Nothing was changed.
+/// The reason why no layout could be drafted. Nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DraftError {
-    /// What is wanted is what the newest layout is.
+    /// The newest layout already meets the requirements.
     Unchanged,
     /// No placement is possible.
     Assign(AssignError),
-    /// What was found is not proven to be the best: the planner is wrong, and nobody shall follow it.
+    /// The computed layout failed its optimality proof. This is a bug in the planner, so the layout must not be used.
     NotProven(Violation),
-    /// It may not follow yet.
-    Unfit(Unfit),
-    /// The planner ended without a result.
+    /// The layout cannot follow the newest one yet.
+    Unfit(CandidateError),
+    /// The planning task panicked or was cancelled.
     Interrupted(String),
 }
 
-/// The best layout that provides what is wanted while these nodes are away, if it may follow now.
-pub fn draft(knowledge: &Knowledge, wanted: Wanted, away: &BTreeSet<NodeId>) -> Result<Draft, DraftError> {
+/// Drafts the best layout that meets the requirements and stores nothing on the nodes in `away`. Fails if that layout
+/// cannot follow the newest one now.
+pub fn draft(knowledge: &Knowledge, wanted: LayoutRequirements, away: &BTreeSet<NodeId>) -> Result<Draft, DraftError> {
     let newest = knowledge.newest().ok_or(DraftError::Unchanged)?;
     let wanted = wanted.without(|node| away.contains(&node));
     let lo = |partition| knowledge.view(partition).lo;
@@ -45,10 +48,10 @@ pub fn draft(knowledge: &Knowledge, wanted: Wanted, away: &BTreeSet<NodeId>) -> 
     Draft::of(knowledge, newest, next)
 }
 
-/// The best layout that provides what is wanted, without the nodes that `forced` says are lost.
+/// Drafts the best layout that meets the requirements without the nodes that `forced` declares lost.
 pub fn draft_forced(
     knowledge: &Knowledge,
-    wanted: Wanted,
+    wanted: LayoutRequirements,
     away: &BTreeSet<NodeId>,
     forced: Forced,
 ) -> Result<Draft, DraftError> {
@@ -62,11 +65,11 @@ pub fn draft_forced(
 }
 
 impl Draft {
-    /// Of a layout that may follow.
+    /// Verifies that `next` is optimal and can follow `newest`, and computes the differences.
     fn of(knowledge: &Knowledge, newest: &Layout, next: Layout) -> Result<Self, DraftError> {
         next.check(Some(newest)).map_err(DraftError::NotProven)?;
         let lo = |partition| knowledge.view(partition).lo;
-        fit::<NodeRules>(knowledge, &next, lo).map_err(DraftError::Unfit)?;
+        check_candidate::<NodeRules>(knowledge, &next, lo).map_err(DraftError::Unfit)?;
         let plan = Plan::new(
             &newest.demand().nodes,
             &next.past(Some(newest)),
@@ -80,7 +83,7 @@ impl Draft {
         })
     }
 
-    /// Nodes that store something now, and nothing then, for they are away.
+    /// The storage nodes that the draft leaves out because they are offline.
     pub fn left_out(&self) -> impl Iterator<Item = &Member> {
         let stored = |member: &&Member| self.newest.member(member.id).is_some_and(|before| before.role.stores());
         let absent = self

@@ -1,13 +1,13 @@
-//! Planning the next layout: the best one for what operators want, as things are now. Nothing is decided here; an
-//! [election](trellis_cluster::transition::elect) does that.
+//! Plans the best next layout for the operator's requirements and the current state of the cluster. Planning changes
+//! nothing: only an [election](trellis_cluster::transition::elect) commits a layout.
 //!
-//! What nodes store that have been away for long goes to others, if those can take it. Nodes that were left out and are back
-//! get a part again.
+//! The partitions of nodes that have been offline for a long time move to other nodes, if those can take them. Nodes
+//! that were left out get partitions again once they are back.
 
+mod capacity;
 pub mod draft;
 pub mod losses;
-mod room;
-mod stock;
+mod sizes;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,70 +15,76 @@ use std::sync::Arc;
 use trellis_cluster::coordinator::Coordinator;
 use trellis_cluster::folder::NodeName;
 use trellis_cluster::health::absence::long_absent_nodes;
-use trellis_cluster::layouts::Known;
+use trellis_cluster::layouts::LayoutSnapshot;
 use trellis_env::seeded::NodeRules;
 use trellis_spec::layout::assign::Role;
-use trellis_spec::layout::{Forced, Knowledge, Layout, Member, Partition, Wanted};
+use trellis_spec::layout::{Forced, Knowledge, Layout, LayoutRequirements, Member, Partition};
 use trellis_spec::quorum::{NodeId, Verdict, Vote};
 
+pub use capacity::{CapacityCheck, CapacityError, CapacityShortfall};
 pub use draft::{Draft, DraftError, draft, draft_forced};
-pub use losses::{BucketLoss, Fate, Losses, losses};
-pub use room::{NoRoom, Room, TooSmall};
-pub use stock::{Copies, Stock};
+pub use losses::{BucketLoss, LossOutcome, Losses, losses};
+pub use sizes::{MigrationSize, PartitionSizes};
 
-/// Plans with what is known of layouts when it is made. `IsHere` tells of a node whether it can be reached, at any moment.
-pub struct Planner<'a, IsHere> {
+/// Plans layouts from a snapshot of the node's layout knowledge. `IsReachable` reports whether a node is currently
+/// reachable.
+pub struct Planner<'a, IsReachable> {
     coordinator: &'a Coordinator,
-    is_here: IsHere,
-    /// What is known of layouts.
-    pub known: Arc<Known>,
+    is_reachable: IsReachable,
+    /// The layout knowledge at the time when the planner was created.
+    pub known: Arc<LayoutSnapshot>,
 }
 
-/// A layout that may follow, and how much there is of what it moves.
+/// A candidate layout, and the sizes of the partitions that it moves.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Planned {
-    /// The layout.
+    /// The candidate layout.
     pub draft: Draft,
-    /// How much there is.
-    pub stock: Stock,
+    /// The sizes of the partitions.
+    pub stock: PartitionSizes,
 }
 
-/// A node that has been away for long, and keeps what it stores.
+/// A node that keeps its partitions although it has been offline for a long time.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Stays {
+pub struct RetainedNode {
     /// The node.
     pub node: NodeName,
-    /// Why.
-    pub why: WhyStays,
+    /// The reason why it keeps them.
+    pub why: RetainedNodeReason,
 }
 
-/// Why nobody takes over what a node stores that is away.
+/// The reason why the partitions of an offline node cannot move to other nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum WhyStays {
-    /// There is no layout without it.
+pub enum RetainedNodeReason {
+    /// No layout is possible without the node.
     NoLayout(DraftError),
-    /// Others have no room.
+    /// The other nodes do not have enough capacity.
     NoRoom,
-    /// Others that would get some of it are away, too.
+    /// Some of the partitions would move to nodes that are also offline.
     OthersAway,
 }
 
-impl<'a, IsHere: Fn(&Member) -> bool + Sync> Planner<'a, IsHere> {
-    /// A planner for the layout after the newest one that is known now.
-    pub fn new(coordinator: &'a Coordinator, is_here: IsHere) -> Self {
+impl<'a, IsReachable: Fn(&Member) -> bool + Sync> Planner<'a, IsReachable> {
+    /// Creates a planner for the successor of the newest known layout.
+    pub fn new(coordinator: &'a Coordinator, is_reachable: IsReachable) -> Self {
         Planner {
             coordinator,
-            is_here,
+            is_reachable,
             known: coordinator.layouts().now(),
         }
     }
 
-    /// The best layout that provides what is wanted. Unless `keeps_away`, it is one without nodes that have been away for
-    /// long, as far as there is one; those that stay are told as well.
-    pub async fn plan(&self, wanted: &Wanted, keeps_away: bool) -> (Result<Planned, DraftError>, Vec<Stays>) {
+    /// Plans the best layout that meets the requirements. Unless `keeps_away` is set, it leaves out nodes that have
+    /// been offline for a long time, where possible. Also returns the nodes that could not be left out.
+    pub async fn plan(
+        &self,
+        wanted: &LayoutRequirements,
+        keeps_away: bool,
+    ) -> (Result<Planned, DraftError>, Vec<RetainedNode>) {
         let long_away = if keeps_away { Vec::new() } else { self.long_away(wanted) };
         let all = [long_away.clone()];
-        // Those of a site are away together. Otherwise each for itself: there may be room for what one of them stores.
+        // First try to leave out all of them, because the nodes of a site go offline together. Then try each one
+        // separately, because there may be capacity for only some.
         let each = long_away.iter().map(|node| vec![*node]).filter(|_| long_away.len() > 1);
         let (mut left_out, mut best, mut stay) = (self.left_out(), None, Vec::new());
         for nodes in all.into_iter().chain(each).filter(|nodes| !nodes.is_empty()) {
@@ -86,9 +92,9 @@ impl<'a, IsHere: Fn(&Member) -> bool + Sync> Planner<'a, IsHere> {
             away.extend(nodes.iter().map(NodeName::id));
             let why = match self.plan_without(wanted, &away).await {
                 Err(error @ DraftError::Interrupted(_)) => return (Err(error), stay),
-                Err(error) => WhyStays::NoLayout(error),
-                Ok(planned) if planned.draft.fits(&planned.stock).is_err() => WhyStays::NoRoom,
-                Ok(planned) if self.gives_to_absent(&planned.draft) => WhyStays::OthersAway,
+                Err(error) => RetainedNodeReason::NoLayout(error),
+                Ok(planned) if planned.draft.fits(&planned.stock).is_err() => RetainedNodeReason::NoRoom,
+                Ok(planned) if self.moves_to_unreachable_node(&planned.draft) => RetainedNodeReason::OthersAway,
                 Ok(planned) => {
                     (left_out, best) = (away, Some(planned));
                     if nodes.len() == long_away.len() {
@@ -98,7 +104,7 @@ impl<'a, IsHere: Fn(&Member) -> bool + Sync> Planner<'a, IsHere> {
                 }
             };
             if let [node] = *nodes {
-                stay.push(Stays { node, why });
+                stay.push(RetainedNode { node, why });
             }
         }
         let planned = match best {
@@ -108,26 +114,26 @@ impl<'a, IsHere: Fn(&Member) -> bool + Sync> Planner<'a, IsHere> {
         (planned, stay)
     }
 
-    /// The best layout without the nodes that `forced` says are lost.
-    pub async fn plan_forced(&self, wanted: Wanted, forced: Forced) -> Result<Draft, DraftError> {
+    /// Plans the best layout without the nodes that `forced` declares lost.
+    pub async fn plan_forced(&self, wanted: LayoutRequirements, forced: Forced) -> Result<Draft, DraftError> {
         let away = self.left_out();
         self.draft(move |knowledge| draft_forced(knowledge, wanted, &away, forced))
             .await
     }
 
-    /// Has everything counted that a layout moves.
+    /// Counts the data in the partitions that a draft moves.
     pub async fn count(&self, draft: Draft) -> Planned {
-        let stock = Stock::take(self.coordinator, &draft).await;
+        let stock = PartitionSizes::take(self.coordinator, &draft).await;
         Planned { draft, stock }
     }
 
-    async fn plan_without(&self, wanted: &Wanted, away: &BTreeSet<NodeId>) -> Result<Planned, DraftError> {
+    async fn plan_without(&self, wanted: &LayoutRequirements, away: &BTreeSet<NodeId>) -> Result<Planned, DraftError> {
         let (wanted, away) = (wanted.clone(), away.clone());
         let draft = self.draft(move |knowledge| draft(knowledge, wanted, &away)).await?;
         Ok(self.count(draft).await)
     }
 
-    /// Large clusters take a while to plan for.
+    /// Runs `draft` on a blocking thread, because planning is slow for large clusters.
     async fn draft(
         &self,
         draft: impl FnOnce(&Knowledge) -> Result<Draft, DraftError> + Send + 'static,
@@ -139,28 +145,29 @@ impl<'a, IsHere: Fn(&Member) -> bool + Sync> Planner<'a, IsHere> {
             .unwrap_or_else(|error| Err(DraftError::Interrupted(error.to_string())))
     }
 
-    /// Nodes that were left out and are not back.
+    /// The nodes that were left out of the newest layout and are still unreachable.
     fn left_out(&self) -> BTreeSet<NodeId> {
         let newest = self.known.peer.knowledge.newest();
         let members = newest.into_iter().flat_map(|newest| &newest.members);
-        let left_out = members.filter(|member| matches!(member.role, Role::Absent { .. }) && !(self.is_here)(member));
+        let left_out =
+            members.filter(|member| matches!(member.role, Role::Absent { .. }) && !(self.is_reachable)(member));
         left_out.map(|member| member.id).collect()
     }
 
-    /// Nodes that are to store something, have done so, and have been away for so long that others are to do it.
-    fn long_away(&self, wanted: &Wanted) -> Vec<NodeName> {
+    /// The nodes that store data now and would continue to, but have been offline long enough to be left out.
+    fn long_away(&self, wanted: &LayoutRequirements) -> Vec<NodeName> {
         let (newest, long_away) = (self.known.peer.knowledge.newest(), long_absent_nodes(self.coordinator));
         let before = |member: &Member| newest.and_then(|newest| newest.member(member.id));
         let stored = |member: &Member| before(member).is_some_and(|before| before.role.stores());
         let members = wanted.members.iter();
         let away = members.filter(|member| member.role.stores() && stored(member) && long_away.contains(&member.id));
-        away.filter(|member| !(self.is_here)(member))
+        away.filter(|member| !(self.is_reachable)(member))
             .map(NodeName::of)
             .collect()
     }
 
-    /// Would somebody get something who is not here to take it?
-    fn gives_to_absent(&self, draft: &Draft) -> bool {
+    /// Whether the draft moves a partition to an unreachable node.
+    fn moves_to_unreachable_node(&self, draft: &Draft) -> bool {
         let mut absent = self.absent(&draft.next);
         absent.any(|member| {
             draft
@@ -171,21 +178,21 @@ impl<'a, IsHere: Fn(&Member) -> bool + Sync> Planner<'a, IsHere> {
         })
     }
 
-    /// Nodes that store something in a layout, and are not here.
+    /// The storage nodes of a layout that are unreachable.
     pub fn absent<'l>(&'l self, layout: &'l Layout) -> impl Iterator<Item = &'l Member> {
         let members = layout.members.iter();
-        members.filter(|member| member.role.stores() && !(self.is_here)(member))
+        members.filter(|member| member.role.stores() && !(self.is_reachable)(member))
     }
 
-    /// How many partitions of rows would have no majority of nodes that are here.
-    pub fn out_of_reach(&self, next: &Layout) -> usize {
+    /// The number of row partitions that would have no reachable majority in `next`.
+    pub fn partitions_without_quorum(&self, next: &Layout) -> usize {
         let knowledge = Knowledge::of(next.clone());
-        let is_here = |node| next.member(node).is_some_and(&self.is_here);
-        let vote = |node| if is_here(node) { Vote::Yes } else { Vote::No };
-        let lacks = |partition: &Partition| {
+        let is_reachable = |node| next.member(node).is_some_and(&self.is_reachable);
+        let vote = |node| if is_reachable(node) { Vote::Yes } else { Vote::No };
+        let has_no_quorum = |partition: &Partition| {
             let sets = knowledge.replica_sets::<NodeRules>(*partition, knowledge.view(*partition));
             sets.verdict(vote) != Verdict::Reached
         };
-        next.row_partitions().filter(lacks).count()
+        next.row_partitions().filter(has_no_quorum).count()
     }
 }

@@ -1,17 +1,17 @@
-//! Replication health for operators: `trellis_node::cluster::Redundancy` with names and times.
+//! Replication status for operators: converts [`Redundancy`] to a form with node IDs and ages.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use trellis_cluster::folder::NodeName;
 use trellis_cluster::{
-    self as cluster, Absence, Evidence, Missing, MissingCopies, Reason, Redundancy, UnderReplicated,
+    self as cluster, Absence, Missing, MissingCopies, Reason, Redundancy, ReplicaReport, UnderReplicated,
 };
 use trellis_spec::layout::{Layout, Partition};
 use trellis_spec::quorum::NodeId;
 
+use super::context::AdminContext;
 use super::disks;
-use super::observer::Observer;
 use super::workers;
 use super::{NodeDisks, NodeWork};
 
@@ -44,7 +44,7 @@ pub struct CopiesStatus {
     /// The estimated time until all replicas are in sync. Null if it is unknown or no data is missing.
     pub seconds_left: Option<u64>,
     /// The missing data, by node and reason.
-    pub lacks: Vec<LackStatus>,
+    pub lacks: Vec<NodeMissingData>,
     /// The missing data, by partition.
     pub below: Vec<PartitionCopies>,
     /// Each node's report on its own replicas.
@@ -65,7 +65,7 @@ pub enum CopiesState {
 /// The data that one node is missing for one reason.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "NodeMissingData"))]
-pub struct LackStatus {
+pub struct NodeMissingData {
     /// The node ID.
     pub id: String,
     /// The number of affected partitions.
@@ -96,7 +96,7 @@ pub struct PartitionCopies {
     /// The partition number.
     pub partition: u16,
     /// The kind of data in the partition.
-    pub holds: Holds,
+    pub holds: PartitionKind,
     /// The replicas that are not known to be in sync.
     pub replicas: Vec<ReplicaCopies>,
 }
@@ -105,7 +105,7 @@ pub struct PartitionCopies {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "PartitionKind"))]
 #[serde(rename_all = "kebab-case")]
-pub enum Holds {
+pub enum PartitionKind {
     /// Rows: metadata and small objects.
     Rows,
     /// Blocks: the data of larger objects.
@@ -134,20 +134,21 @@ pub struct NodeCopies {
     /// The node ID.
     pub id: String,
     /// The report.
-    pub evidence: Evidence,
+    pub evidence: ReplicaReport,
 }
 
-impl LackStatus {
-    /// Why, as exactly as it was said.
+impl NodeMissingData {
+    /// The most specific reason that the node reported.
     pub fn exactly(&self) -> Reason {
         self.reason.unwrap_or(self.why)
     }
 }
 
 impl CopiesStatus {
-    /// Is nothing known to be missing? Then some replicas only have not compared their copies yet, and will.
+    /// Whether no data is known to be missing. Some replicas may still be unverified until their next anti-entropy
+    /// repair.
     pub fn is_nothing_known_to_be_missing(&self) -> bool {
-        let is_only_unseen = |lack: &LackStatus| lack.exactly().is_only_unseen() && lack.cannot_reach.is_empty();
+        let is_only_unseen = |lack: &NodeMissingData| lack.exactly().is_only_unseen() && lack.cannot_reach.is_empty();
         self.lacks.iter().all(is_only_unseen)
     }
 
@@ -165,7 +166,7 @@ impl CopiesStatus {
     }
 
     /// Counts the partitions of the layout that `lack` affects.
-    pub fn partitions_of(&self, lack: &LackStatus) -> u64 {
+    pub fn partitions_of(&self, lack: &NodeMissingData) -> u64 {
         let is_affected = |of: &ReplicaCopies| of.id == lack.id && (of.why, of.reason) == (lack.why, lack.reason);
         self.count_partitions(|below| below.replicas.iter().any(is_affected))
     }
@@ -173,11 +174,11 @@ impl CopiesStatus {
 
 /// Converts a survey into the status of replicas, disks and background work.
 pub fn status(
-    observer: &Observer,
+    context: &AdminContext,
     redundancy: Redundancy,
     now_ms: u64,
 ) -> (CopiesStatus, Vec<NodeDisks>, Vec<NodeWork>) {
-    let coordinator = observer.coordinator();
+    let coordinator = context.coordinator();
     let known = coordinator.layouts().now();
     let members = known.peer.knowledge.newest_first().flat_map(|layout| &layout.members);
     let names: BTreeMap<NodeId, String> = members
@@ -192,7 +193,7 @@ pub fn status(
     let disks = disks::of_all(&redundancy, |node| name(&names, node));
     let work = workers::of_all(&redundancy, |node| name(&names, node));
     let away = cluster::absent_nodes(coordinator);
-    let copies = shown(redundancy, &names, &rows.collect(), &away, now_ms);
+    let copies = build_status(redundancy, &names, &rows.collect(), &away, now_ms);
     (copies, disks, work)
 }
 
@@ -200,7 +201,7 @@ fn name(names: &BTreeMap<NodeId, String>, node: NodeId) -> String {
     names.get(&node).cloned().unwrap_or_else(|| format!("{:016x}", node.0))
 }
 
-fn shown(
+fn build_status(
     redundancy: Redundancy,
     names: &BTreeMap<NodeId, String>,
     rows: &BTreeSet<Partition>,
@@ -211,7 +212,7 @@ fn shown(
     let full_until_ms = redundancy.full_until_us.map(|us| us / 1000);
     let seconds_ago = |since_ms: u64| now_ms.saturating_sub(since_ms) / 1000;
     let absence = |lack: &MissingCopies| away.get(&lack.node).filter(|_| lack.why == Reason::Away);
-    let lack = |lack: &MissingCopies| LackStatus {
+    let lack = |lack: &MissingCopies| NodeMissingData {
         id: name(&lack.node),
         partitions: lack.partitions,
         why: lack.why.in_first_words(),
@@ -234,8 +235,8 @@ fn shown(
     let below = |below: &UnderReplicated| PartitionCopies {
         partition: below.partition.0,
         holds: match rows.contains(&below.partition) {
-            true => Holds::Rows,
-            false => Holds::Blocks,
+            true => PartitionKind::Rows,
+            false => PartitionKind::Blocks,
         },
         replicas: below.replicas.iter().map(replica).collect(),
     };

@@ -1,4 +1,4 @@
-//! The disks of nodes: what this one tells of its own, and what operators see of all.
+//! Monitors this node's disks, and converts the disk reports of all nodes for the status.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
@@ -7,27 +7,29 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::fs::{StatVfsMountFlags, statvfs};
-use trellis_cluster::{DiskHolds, DiskSeen, DiskState, LookAtDisks, Missing, Reason, Redundancy, Told};
+use trellis_cluster::{ConditionReply, DiskContents, DiskProbe, DiskReport, DiskState, Missing, Reason, Redundancy};
 use trellis_env::Env;
 use trellis_spec::quorum::NodeId;
-use trellis_storage::{BlockFiles, DiskRows, FolderSeen, FolderState, Inodes, Room, Rows, StorageFault, Taking};
+use trellis_storage::{
+    BlockDirectoryInfo, BlockFiles, DiskRows, FolderState, Inodes, Rows, SpaceClass, StorageFault, WriteAdmission,
+};
 
-use super::look::Look;
+use super::sampler::Sampler;
 use super::stalls::{Probes, touch};
-use super::{DisksTold, NodeDisks};
+use super::{DiskReportState, NodeDisks};
 
-/// How long a caller waits for disks that do not answer. Then it gets what they said last.
-const LOOK_WITHIN: Duration = Duration::from_secs(1);
+/// How long a caller waits for a measurement before it gets the previous one.
+const MEASURE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often each disk is measured and probed in the background.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The disks of a running node. Other crates construct it, so its fields must not change.
 pub struct Disks {
-    /// The rows.
+    /// The row store.
     pub rows: Arc<DiskRows>,
-    /// The blocks.
+    /// The block store.
     pub blocks: Arc<BlockFiles>,
-    /// The data folder.
+    /// The data directory.
     pub data: PathBuf,
     /// The free space below which new data is rejected.
     pub min_free_bytes: u64,
@@ -37,7 +39,7 @@ pub struct Disks {
 pub struct DiskMonitor {
     env: Env,
     disks: Arc<Disks>,
-    measured: Look<Vec<DiskSeen>>,
+    measured: Sampler<Vec<DiskReport>>,
     probes: Arc<Probes>,
 }
 
@@ -47,13 +49,13 @@ impl DiskMonitor {
         Arc::new(DiskMonitor {
             env: env.clone(),
             disks: Arc::new(disks),
-            measured: Look::default(),
+            measured: Sampler::default(),
             probes: Arc::default(),
         })
     }
 
     /// The function with which the node reports its disks to peers.
-    pub fn reporter(self: &Arc<Self>) -> LookAtDisks {
+    pub fn reporter(self: &Arc<Self>) -> DiskProbe {
         let monitor = self.clone();
         Arc::new(move || {
             let monitor = monitor.clone();
@@ -77,9 +79,12 @@ impl DiskMonitor {
         }
     }
 
-    async fn current(&self) -> Vec<DiskSeen> {
+    async fn current(&self) -> Vec<DiskReport> {
         let disks = self.disks.clone();
-        let measured = self.measured.look(&self.env, LOOK_WITHIN, move || disks.seen()).await;
+        let measured = self
+            .measured
+            .measure(&self.env, MEASURE_TIMEOUT, move || disks.measure())
+            .await;
         let (mut disks, now) = (measured.unwrap_or_default(), self.env.clock.monotonic());
         for disk in &mut disks {
             if let Some(waited) = self.probes.stalled_for(&disk.folder, now) {
@@ -91,7 +96,7 @@ impl DiskMonitor {
     }
 }
 
-fn log_change(disk: &DiskSeen, before: DiskState) {
+fn log_change(disk: &DiskReport, before: DiskState) {
     let directory = &disk.folder;
     match (before, disk.state) {
         _ if before == disk.state => {}
@@ -106,28 +111,28 @@ fn log_change(disk: &DiskSeen, before: DiskState) {
 }
 
 /// What the row store accepts with this much free space. The store itself notices a full disk only when it writes.
-pub(super) fn taking(rows: &DiskRows, free_bytes: Option<u64>) -> Taking {
+pub(super) fn taking(rows: &DiskRows, free_bytes: Option<u64>) -> WriteAdmission {
     let is_below = |room| free_bytes.is_some_and(|free| free < rows.least_free_bytes(room));
     match rows.taking() {
-        _ if is_below(Room::Upkeep) => Taking::Nothing,
-        Taking::Everything if is_below(Room::New) => Taking::Upkeep,
-        taking @ (Taking::Everything | Taking::Upkeep | Taking::Nothing) => taking,
+        _ if is_below(SpaceClass::Upkeep) => WriteAdmission::Nothing,
+        WriteAdmission::Everything if is_below(SpaceClass::New) => WriteAdmission::Upkeep,
+        taking @ (WriteAdmission::Everything | WriteAdmission::Upkeep | WriteAdmission::Nothing) => taking,
     }
 }
 
 impl Disks {
     /// A function that measures the disks on demand. Unlike a running [`DiskMonitor`], it does not detect stalls.
-    pub fn look(self, env: &Env) -> LookAtDisks {
+    pub fn look(self, env: &Env) -> DiskProbe {
         DiskMonitor::new(env, self).reporter()
     }
 
-    /// Asks the file systems, so it blocks.
-    fn seen(&self) -> Vec<DiskSeen> {
+    /// Measures the disks. This blocks on the file systems.
+    fn measure(&self) -> Vec<DiskReport> {
         let space = space(&self.data);
         let (state, why) = self.data_state(space.map(|(_, free)| free));
-        let data = DiskSeen {
+        let data = DiskReport {
             folder: self.data.display().to_string(),
-            holds: DiskHolds::Data,
+            holds: DiskContents::Data,
             size_bytes: space.map(|(size, _)| size),
             free_bytes: space.map(|(_, free)| free.saturating_sub(self.min_free_bytes)),
             state,
@@ -135,13 +140,13 @@ impl Disks {
         };
         // The default block directory is listed only if it has a problem or a file system of its own.
         let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
-        let is_told = |folder: &FolderSeen| {
+        let is_reported = |folder: &BlockDirectoryInfo| {
             folder.capacity_bytes.is_some()
                 || folder.how != FolderState::InUse
                 || inodes(&folder.path).is_some_and(Inodes::are_exhausted)
                 || device(&folder.path) != device(&self.data)
         };
-        let folders = self.blocks.folders().into_iter().filter(is_told);
+        let folders = self.blocks.folders().into_iter().filter(is_reported);
         [data].into_iter().chain(folders.map(of_blocks)).collect()
     }
 
@@ -159,15 +164,15 @@ impl Disks {
             return (DiskState::Full, Some(out_of_inodes(inodes)));
         }
         let state = match taking(&self.rows, free_bytes) {
-            Taking::Everything => DiskState::InUse,
-            Taking::Upkeep => DiskState::NearlyFull,
-            Taking::Nothing => DiskState::Full,
+            WriteAdmission::Everything => DiskState::InUse,
+            WriteAdmission::Upkeep => DiskState::NearlyFull,
+            WriteAdmission::Nothing => DiskState::Full,
         };
         (state, None)
     }
 }
 
-fn of_blocks(folder: FolderSeen) -> DiskSeen {
+fn of_blocks(folder: BlockDirectoryInfo) -> DiskReport {
     let (state, why) = match folder.how {
         FolderState::InUse if folder.free_bytes == Some(0) => {
             let exhausted = inodes(&folder.path).filter(|inodes| inodes.are_exhausted());
@@ -178,20 +183,20 @@ fn of_blocks(folder: FolderSeen) -> DiskSeen {
         FolderState::Away(why) => (DiskState::Away, Some(why)),
         FolderState::Emptied(why) => (DiskState::Resting, Some(why)),
     };
-    DiskSeen {
-        // Of an empty mount point it would be the size of the disk below.
+    DiskReport {
+        // For an empty mount point, this would be the size of the parent file system.
         size_bytes: space(&folder.path)
             .map(|(size, _)| size)
             .filter(|_| folder.free_bytes.is_some()),
         folder: folder.path.display().to_string(),
-        holds: DiskHolds::Blocks,
+        holds: DiskContents::Blocks,
         free_bytes: folder.free_bytes,
         state,
         why,
     }
 }
 
-/// The inodes of a directory's file system, if it limits them. Blocks.
+/// The inodes of a directory's file system, if it limits them. This call blocks.
 pub(super) fn inodes(directory: &Path) -> Option<Inodes> {
     Inodes::of(&statvfs(directory).ok()?)
 }
@@ -200,16 +205,16 @@ fn out_of_inodes(Inodes { total, free }: Inodes) -> String {
     format!("its file system is out of inodes ({free} of {total} are free)")
 }
 
-/// How large a file system is, and what this user may still write there.
+/// The size of a directory's file system and the space that is available to this user, in bytes.
 fn space(folder: &Path) -> Option<(u64, u64)> {
     let found = statvfs(folder).ok()?;
     let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
     Some((bytes(found.f_blocks), bytes(found.f_bavail)))
 }
 
-/// The disks of all nodes of the layout, as these told of them.
+/// The disks that the nodes of the layout reported.
 pub(super) fn of_all(redundancy: &Redundancy, name: impl Fn(NodeId) -> String) -> Vec<NodeDisks> {
-    let of_node = |(node, told): (&NodeId, &Told)| {
+    let of_node = |(node, told): (&NodeId, &ConditionReply)| {
         let waiting = redundancy
             .lacks
             .iter()
@@ -217,9 +222,9 @@ pub(super) fn of_all(redundancy: &Redundancy, name: impl Fn(NodeId) -> String) -
         NodeDisks {
             id: name(*node),
             told: match told {
-                Told::Condition(_) => DisksTold::Told,
-                Told::Unknown => DisksTold::OlderVersion,
-                Told::Nothing => DisksTold::NoAnswer,
+                ConditionReply::Condition(_) => DiskReportState::Told,
+                ConditionReply::Unknown => DiskReportState::OlderVersion,
+                ConditionReply::Nothing => DiskReportState::NoAnswer,
             },
             disks: told
                 .condition()

@@ -1,12 +1,12 @@
-//! What `/health` says: whether a node can serve, and whether everything is at full redundancy.
+//! The `/health` report: whether a node can serve requests, and whether the cluster has full redundancy.
 //!
-//! Strangers may read it, so it names nobody and nothing.
+//! The report is public, so it must not identify any node, address or file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use trellis_cluster::{Missing, MissingCopies as Lacking, Reason};
+use trellis_cluster::{Missing, MissingCopies, Reason};
 use trellis_env::seeded::NodeRules;
 use trellis_link::PeerId;
 use trellis_spec::layout::{Knowledge, LayoutVersion, View};
@@ -14,85 +14,86 @@ use trellis_spec::quorum::{NodeId, ReplicaSets, Verdict, Vote};
 
 use super::survey::Survey;
 
-/// An older look proves nothing about now.
-const OLD: Duration = Duration::from_secs(15);
+/// The age beyond which a survey no longer counts as evidence of the current state.
+const SURVEY_MAX_AGE: Duration = Duration::from_secs(15);
 
-/// What `/health` says.
+/// The response of `/health`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HealthReport {
-    /// Whether the node serves: 200 if so, or else 503, regardless of everything else in the answer.
+    /// Whether the node can serve requests. Only this field determines whether the HTTP status is 200 or 503.
     pub serving: bool,
-    /// Why, in a sentence.
+    /// A human-readable explanation.
     pub reason: String,
-    /// Whether every copy is there.
+    /// The replication state of the cluster.
     pub redundancy: RedundancyReport,
 }
 
-/// Whether everything that was acknowledged is at every replica that is to hold it.
+/// Whether every replica holds all acknowledged writes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RedundancyReport {
-    /// In a word.
+    /// The overall state.
     pub state: RedundancyState,
-    /// When the replicas were asked: milliseconds since the Unix epoch. Nothing else here is newer.
+    /// When the replicas were queried, in milliseconds since the Unix epoch. No other field is more recent.
     pub asked_ms: Option<u64>,
-    /// Everything acknowledged before this moment was seen at every replica; nothing while something is missing.
+    /// All writes acknowledged before this time are on every replica. `None` unless the state is `Full`.
     pub full_until_ms: Option<u64>,
-    /// Every older block was read, and compared with its name, after this moment; nothing: not yet.
+    /// All blocks written before this time have since been scrubbed. `None` until the first scrub finishes.
     pub blocks_read_since_ms: Option<u64>,
-    /// All partitions.
+    /// The total number of row and block partitions.
     pub partitions: u64,
-    /// Those with fewer replicas that are known to be whole than there should be.
+    /// The number of partitions with fewer in-sync replicas than the replication factor.
     pub partitions_below: u64,
-    /// Those of them that only were not compared lately: nothing is known to be missing there.
+    /// The number of partitions in `partitions_below` that are unverified, but not known to be missing data.
     pub partitions_outdated: u64,
-    /// By how many replicas the worst of them is short.
+    /// The largest number of replicas that any partition is missing.
     pub worst_missing: u64,
-    /// How much is missing.
+    /// The total amount of missing data.
     pub missing: Missing,
-    /// How much longer, at the rate so far; nothing where that cannot be said, or nothing is missing.
+    /// The estimated time until all replicas are in sync. `None` if it is unknown or no data is missing.
     pub seconds_left: Option<u64>,
-    /// Why.
+    /// The missing data, by reason.
     pub causes: Vec<Cause>,
 }
 
-/// In a word.
+/// The overall state of replication.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RedundancyState {
-    /// Every replica has seen that it holds everything, since anything happened.
+    /// All replicas were recently verified to be in sync.
     Full,
-    /// Something is missing, or not known to be there.
+    /// Some data is missing or unverified.
     Lacking,
-    /// The replicas were not asked yet, or something happened since they were.
+    /// The replicas have not been queried recently, or the layout has changed or a node has disconnected since then.
     Unknown,
 }
 
-/// Why something is missing, or not known to be there.
+/// The data that is missing or unverified for one reason.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cause {
-    /// Why, in words that all versions know.
+    /// The reason, limited to the values that all versions of Trellis recognise.
     pub why: Reason,
-    /// Why exactly; nothing from the first version.
+    /// The exact reason. The first version of Trellis does not report it.
     #[serde(default, deserialize_with = "Reason::if_known")]
     pub reason: Option<Reason>,
-    /// At how many nodes.
+    /// The number of affected nodes.
     pub nodes: u64,
-    /// Copies of partitions that do not count for this reason.
+    /// The number of affected partition replicas.
     pub copies: u64,
-    /// How much is missing.
+    /// The amount of missing data.
     pub missing: Missing,
-    /// How much longer; nothing where that cannot be said.
+    /// The estimated time until these replicas are in sync, or `None` if it is unknown.
     pub seconds_left: Option<u64>,
 }
 
-/// Is a storage node of the newest layout out of reach? A gateway has no copies that could lack anything.
+/// Whether a storage node of the newest layout is unreachable. Gateways are ignored, because they have no replicas.
 pub(super) fn is_storage_away(knowledge: &Knowledge, is_connected: impl Fn(PeerId) -> bool) -> bool {
     let members = knowledge.newest().into_iter().flat_map(|newest| &newest.members);
     let mut storage = members.filter(|member| member.role.stores());
     storage.any(|member| !is_connected(PeerId(member.key)))
 }
 
-/// What a look of some time ago means now. `is_away`: a storage node of the layout cannot be reached.
+/// Derives the current redundancy from the latest survey. `is_away` is whether a storage node of the layout is
+/// unreachable.
 pub(crate) fn redundancy(
     survey: Option<&Survey>,
     now: Duration,
@@ -100,8 +101,8 @@ pub(crate) fn redundancy(
     is_away: bool,
 ) -> RedundancyReport {
     let Some(Survey {
-        begun,
-        begun_ms,
+        started,
+        started_ms,
         redundancy,
     }) = survey
     else {
@@ -119,8 +120,8 @@ pub(crate) fn redundancy(
             causes: Vec::new(),
         };
     };
-    let is_past = now.saturating_sub(*begun) > OLD || redundancy.layout != newest;
-    let state = if is_past {
+    let is_stale = now.saturating_sub(*started) > SURVEY_MAX_AGE || redundancy.layout != newest;
+    let state = if is_stale {
         RedundancyState::Unknown
     } else if !redundancy.lacks.is_empty() {
         RedundancyState::Lacking
@@ -132,7 +133,7 @@ pub(crate) fn redundancy(
     let full_until_us = redundancy.full_until_us.filter(|_| state == RedundancyState::Full);
     RedundancyReport {
         state,
-        asked_ms: Some(*begun_ms),
+        asked_ms: Some(*started_ms),
         full_until_ms: full_until_us.map(|us| us / 1000),
         blocks_read_since_ms: redundancy.all_read_since_us().map(|us| us / 1000),
         partitions: redundancy.partitions,
@@ -145,7 +146,7 @@ pub(crate) fn redundancy(
     }
 }
 
-fn causes(lacks: &[Lacking]) -> Vec<Cause> {
+fn causes(lacks: &[MissingCopies]) -> Vec<Cause> {
     let mut causes: BTreeMap<Reason, Cause> = BTreeMap::new();
     for lack in lacks {
         let none = || Cause {
@@ -165,42 +166,43 @@ fn causes(lacks: &[Lacking]) -> Vec<Cause> {
     causes.into_values().collect()
 }
 
-/// The different quorums of the active layouts, and how many partitions each is of.
+/// The distinct replica sets of the active layouts, each with the number of partitions that use it.
 #[derive(Debug, Clone)]
 pub(crate) struct Quorums(Vec<(ReplicaSets, usize)>);
 
-/// What is out of reach.
+/// The partitions that have no reachable quorum.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct MissingCopies {
-    /// Partitions without a majority.
+pub(crate) struct UnavailablePartitions {
+    /// The number of these partitions.
     pub partitions: usize,
-    /// Their replicas that are not connected.
+    /// The nodes that store them and are not connected.
     pub missing: BTreeSet<NodeId>,
 }
 
 impl Quorums {
-    pub fn of(knowledge: &Knowledge) -> Self {
+    pub(crate) fn of(knowledge: &Knowledge) -> Self {
         let mut sets: Vec<(ReplicaSets, usize)> = Vec::new();
-        let lines = knowledge.newest().into_iter();
-        for (rows, blocks) in lines.flat_map(|newest| newest.row_partitions().zip(newest.block_partitions())) {
-            // The view of blocks may be behind that of rows, and contains it.
+        let newest_layout = knowledge.newest().into_iter();
+        for (rows, blocks) in newest_layout.flat_map(|newest| newest.row_partitions().zip(newest.block_partitions())) {
+            // The view of the block partition can lag behind that of the row partition, so use the range that covers
+            // both.
             let view = View {
                 lo: knowledge.view(rows).lo.min(knowledge.view(blocks).lo),
                 ..knowledge.view(rows)
             };
             let set = knowledge.replica_sets::<NodeRules>(rows, view);
             match sets.binary_search_by(|(known, _)| known.cmp(&set)) {
-                Ok(place) => sets[place].1 += 1,
-                Err(place) => sets.insert(place, (set, 1)),
+                Ok(index) => sets[index].1 += 1,
+                Err(index) => sets.insert(index, (set, 1)),
             }
         }
         Quorums(sets)
     }
 
-    /// Which partitions have no majority among the nodes that `is_connected`.
-    pub fn lack(&self, is_connected: impl Fn(NodeId) -> bool) -> Option<MissingCopies> {
+    /// Finds the partitions that have no quorum among the connected nodes, if there are any.
+    pub(crate) fn find_unavailable(&self, is_connected: impl Fn(NodeId) -> bool) -> Option<UnavailablePartitions> {
         let vote = |node| if is_connected(node) { Vote::Yes } else { Vote::No };
-        let mut lack = MissingCopies {
+        let mut lack = UnavailablePartitions {
             partitions: 0,
             missing: BTreeSet::new(),
         };
@@ -233,17 +235,17 @@ mod tests {
     }
 
     #[test]
-    fn a_majority_of_every_partition_is_enough() {
+    fn partitions_are_available_with_a_majority() {
         let three = quorums(3, 3);
-        assert_eq!(three.0.len(), 1, "one set of replicas is looked at once");
-        assert_eq!(three.lack(|node| node != NodeId(2)), None);
-        let lack = three.lack(|node| node == NodeId(1)).unwrap();
+        assert_eq!(three.0.len(), 1, "identical replica sets are merged");
+        assert_eq!(three.find_unavailable(|node| node != NodeId(2)), None);
+        let lack = three.find_unavailable(|node| node == NodeId(1)).unwrap();
         assert_eq!(lack.partitions, 64);
         assert_eq!(lack.missing, BTreeSet::from([NodeId(2), NodeId(3)]));
     }
 
     #[test]
-    fn a_gateway_that_is_off_has_no_copies_to_miss() {
+    fn offline_gateway_does_not_affect_redundancy() {
         let member = |id: u8| Member::storage([id; 32], [id; 16], format!("zone-{id}"), 1 << 40);
         let gateway = Member {
             role: Role::Gateway,
@@ -255,10 +257,10 @@ mod tests {
         assert!(is_away_without(2) && !is_away_without(3));
     }
 
-    fn survey(lacks: Vec<Lacking>) -> Survey {
+    fn survey(lacks: Vec<MissingCopies>) -> Survey {
         Survey {
-            begun: Duration::from_secs(100),
-            begun_ms: 5,
+            started: Duration::from_secs(100),
+            started_ms: 5,
             redundancy: Redundancy {
                 layout: LayoutVersion(2),
                 full_until_us: lacks.is_empty().then_some(3_000),
@@ -270,27 +272,27 @@ mod tests {
     }
 
     #[test]
-    fn full_is_a_word_about_now() {
+    fn full_redundancy_requires_a_current_survey() {
         let of = |survey: &Survey, now_s, newest, is_away| {
             redundancy(Some(survey), Duration::from_secs(now_s), LayoutVersion(newest), is_away)
         };
         let full = survey(Vec::new());
-        let told = of(&full, 110, 2, false);
-        assert_eq!((told.state, told.full_until_ms), (RedundancyState::Full, Some(3)));
+        let report = of(&full, 110, 2, false);
+        assert_eq!((report.state, report.full_until_ms), (RedundancyState::Full, Some(3)));
         for (now_s, newest, is_away) in [(116, 2, false), (110, 3, false), (110, 2, true)] {
-            let told = of(&full, now_s, newest, is_away);
-            assert_eq!((told.state, told.full_until_ms), (RedundancyState::Unknown, None));
+            let report = of(&full, now_s, newest, is_away);
+            assert_eq!((report.state, report.full_until_ms), (RedundancyState::Unknown, None));
         }
         let never = redundancy(None, Duration::from_secs(1), LayoutVersion(2), false);
         assert_eq!((never.state, never.asked_ms), (RedundancyState::Unknown, None));
         assert_eq!(
-            of(&survey(vec![lacking(1, None)]), 110, 2, true).state,
+            of(&survey(vec![syncing(1, None)]), 110, 2, true).state,
             RedundancyState::Lacking
         );
     }
 
-    fn lacking(node: u64, left_s: Option<u64>) -> Lacking {
-        Lacking {
+    fn syncing(node: u64, left_s: Option<u64>) -> MissingCopies {
+        MissingCopies {
             node: NodeId(node),
             partitions: 4,
             why: Reason::Syncing,
@@ -303,19 +305,19 @@ mod tests {
     }
 
     #[test]
-    fn causes_are_gathered_and_end_with_the_last_node() {
-        let all = causes(&[lacking(1, Some(3)), lacking(2, Some(7))]);
+    fn causes_are_summed_and_use_the_longest_estimate() {
+        let all = causes(&[syncing(1, Some(3)), syncing(2, Some(7))]);
         let [cause] = &all[..] else { panic!("{all:?}") };
         assert_eq!((cause.nodes, cause.copies, cause.seconds_left), (2, 8, Some(7)));
         assert_eq!(cause.missing.at_least.bytes, 20);
-        assert_eq!(causes(&[lacking(1, Some(3)), lacking(2, None)])[0].seconds_left, None);
+        assert_eq!(causes(&[syncing(1, Some(3)), syncing(2, None)])[0].seconds_left, None);
     }
 
     #[test]
-    fn partitions_elsewhere_do_not_help_those_without_a_majority() {
+    fn cluster_majority_does_not_imply_a_quorum_for_each_partition() {
         let five = quorums(5, 3);
-        assert_eq!(five.lack(|node| node != NodeId(4)), None);
-        let lack = five.lack(|node| node.0 < 4).unwrap();
+        assert_eq!(five.find_unavailable(|node| node != NodeId(4)), None);
+        let lack = five.find_unavailable(|node| node.0 < 4).unwrap();
         assert!((1..64).contains(&lack.partitions), "{lack:?}");
         assert_eq!(lack.missing, BTreeSet::from([NodeId(4), NodeId(5)]));
     }

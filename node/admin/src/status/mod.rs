@@ -1,16 +1,19 @@
-//! What the admin API says, in the very types that travel.
+//! Status reports, and the request and response types of the admin API.
+//!
+//! The types are serialised as JSON and are also read by other versions of the CLI, so their field and variant names
+//! must not change. The submodules gather the data for the reports.
 
 mod bucket;
 pub(crate) mod clock;
+pub(crate) mod context;
 pub mod copies;
 mod descriptors;
 pub(crate) mod disks;
 pub(crate) mod health;
-pub(crate) mod look;
+pub(crate) mod mismatch;
 pub(crate) mod no_role;
 pub(crate) mod nodes;
-pub(crate) mod observer;
-pub(crate) mod odd;
+pub(crate) mod sampler;
 pub(crate) mod stalls;
 pub(crate) mod storage;
 pub(crate) mod survey;
@@ -23,18 +26,18 @@ pub(crate) mod workers;
 use serde::{Deserialize, Serialize};
 use trellis_cluster::events::WebhookStatus;
 use trellis_cluster::folder::NodeName;
-use trellis_cluster::{DiskSeen, LostObjects, Missing, WorkSeen};
+use trellis_cluster::{DiskReport, LostObjects, Missing, WorkProgress};
 use trellis_spec::layout::assign::Role;
-use trellis_storage::{FolderState, Taking};
+use trellis_storage::{FolderState, WriteAdmission};
 use trellis_store::{BucketMove, RightChange};
 
 pub use bucket::BucketSummary;
 use copies::CopiesStatus;
+use mismatch::{ClusterSetting, SettingMismatch};
 use no_role::NoRole;
-use odd::{Odd, Shared};
 use uploads::UploadsStatus;
 use verdict::Assessment;
-pub use verdict::Overall;
+pub use verdict::LegacyVerdict;
 
 /// The status of a node and its view of the cluster.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -63,10 +66,10 @@ pub struct Status {
     pub overall: Assessment,
     /// The state of `overall`, under its older names.
     #[serde(default)]
-    pub verdict: Overall,
+    pub verdict: LegacyVerdict,
     /// The setting in which this node differs from the other nodes, if that prevents them from connecting.
     #[serde(default)]
-    pub odd: Option<Odd>,
+    pub odd: Option<SettingMismatch>,
     /// The disks of all nodes of the layout.
     #[serde(default)]
     pub disks: Vec<NodeDisks>,
@@ -103,9 +106,9 @@ pub struct NodeDisks {
     /// The node ID.
     pub id: String,
     /// Whether the node reported its disks.
-    pub told: DisksTold,
+    pub told: DiskReportState,
     /// The reported disks.
-    pub disks: Vec<DiskSeen>,
+    pub disks: Vec<DiskReport>,
     /// The number of partitions whose replication to the node is waiting for free space.
     pub waiting_partitions: u64,
     /// The amount of data that is waiting for free space.
@@ -119,14 +122,14 @@ pub struct NodeWork {
     /// The node ID.
     pub id: String,
     /// The progress of each running worker.
-    pub work: Vec<WorkSeen>,
+    pub work: Vec<WorkProgress>,
 }
 
 /// Whether a node reported its disks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "DiskReportState"))]
 #[serde(rename_all = "kebab-case")]
-pub enum DisksTold {
+pub enum DiskReportState {
     /// The node reported its disks.
     Told,
     /// The node runs an older version that cannot report them.
@@ -213,7 +216,7 @@ pub struct NodeStatus {
     pub problem: Option<String>,
     /// The cluster-wide setting in which the two nodes differ, if that prevents the connection.
     #[serde(default)]
-    pub differs: Option<Shared>,
+    pub differs: Option<ClusterSetting>,
     /// The ID of a different node that responds at this node's address. Only a prefix if that node is unknown.
     #[serde(default)]
     pub answered_by: Option<String>,
@@ -235,7 +238,7 @@ pub enum NodeRole {
 }
 
 impl NodeRole {
-    /// That of a member.
+    /// Converts the role of a layout member.
     pub fn of(role: Role) -> Self {
         match role {
             Role::Storage { .. } => NodeRole::Storage,
@@ -286,16 +289,16 @@ pub struct StorageStatus {
     pub min_free_bytes: u64,
     /// The writes that the node currently accepts, given its free space.
     #[cfg_attr(test, schemars(with = "crate::schemas::WriteAdmission"))]
-    pub taking: Taking,
+    pub taking: WriteAdmission,
     /// The reclaimable space, if there is any.
     #[serde(default)]
-    pub returning: Option<ReturningSpace>,
+    pub returning: Option<ReclaimableSpace>,
 }
 
 /// The space of deleted or overwritten data, which is reclaimed automatically.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ReclaimableSpace"))]
-pub struct ReturningSpace {
+pub struct ReclaimableSpace {
     /// The estimated amount of reclaimable space.
     pub bytes: u64,
     /// The estimated number of seconds until all of the space is reclaimed.
@@ -408,7 +411,7 @@ pub struct NewInvitation {
 /// An invitation for new nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Invitation"))]
-pub struct Printed {
+pub struct InvitationResponse {
     /// The argument for `trellis join`.
     pub invitation: String,
 }
@@ -421,23 +424,23 @@ pub struct NewKeyName {
     /// The name of the access key.
     pub name: String,
     /// Whether the key may create buckets; true if omitted. The first version of Trellis rejects this field.
-    #[serde(default = "yes", skip_serializing_if = "is_so")]
+    #[serde(default = "default_true", skip_serializing_if = "is_true")]
     pub creates_buckets: bool,
     /// Whether the key has full access to the admin API; false if omitted.
-    #[serde(default, skip_serializing_if = "is_not_so")]
+    #[serde(default, skip_serializing_if = "is_false")]
     pub operator: bool,
 }
 
-fn yes() -> bool {
+fn default_true() -> bool {
     true
 }
 
-fn is_so(said: &bool) -> bool {
-    *said
+fn is_true(value: &bool) -> bool {
+    *value
 }
 
-fn is_not_so(said: &bool) -> bool {
-    !said
+fn is_false(value: &bool) -> bool {
+    !value
 }
 
 /// A change to the global permissions of an access key. At least one field is required.

@@ -1,19 +1,19 @@
-//! Why a node that runs stores nothing, and what its operator can do about it.
+//! Explains why a running node stores no data, and what its operator can do about it.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use trellis_cluster::folder::NodeName;
-use trellis_cluster::{Layouts, Standing};
+use trellis_cluster::{Layouts, PeerTrust};
 use trellis_env::Env;
 use trellis_spec::layout::assign::Role;
-use trellis_spec::layout::{Knowledge, Layout, Member, keeps_for_good};
+use trellis_spec::layout::{Knowledge, Layout, Member, retains_permanently};
 use trellis_spec::quorum::NodeId;
 
-/// How long after news of layouts the log is told: the node that tells of them may also say that this node must not
-/// serve, and often there are more.
-const TELL_AFTER: Duration = Duration::from_secs(2);
+/// The delay between a layout change and the log message. The peer that sent the change may also be about to reject
+/// this node, and further changes often follow.
+const LOG_DELAY: Duration = Duration::from_secs(2);
 
 /// The reason why a node that is not a gateway has no partitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,7 +35,7 @@ pub enum NoRole {
 }
 
 impl NoRole {
-    /// Why the newest layout gives a node nothing to do; nothing if it does.
+    /// The reason why the newest layout gives a node no role, or `None` if it has one.
     pub fn of(knowledge: &Knowledge, node: NodeId) -> Option<Self> {
         let is_member = |layout: &Layout| layout.member(node).is_some();
         let is_left_out = |member: &Member| matches!(member.role, Role::Absent { .. });
@@ -44,7 +44,7 @@ impl NoRole {
         {
             let is_kept = newest
                 .partitions()
-                .any(|partition| keeps_for_good(knowledge, node, partition));
+                .any(|partition| retains_permanently(knowledge, node, partition));
             return Some(if is_kept { NoRole::Kept } else { NoRole::LeftOut });
         }
         let newest = knowledge.newest().filter(|newest| !is_member(newest))?;
@@ -52,7 +52,7 @@ impl NoRole {
             let mut active = knowledge.since(knowledge.view(partition).lo);
             active.any(|layout| layout.holds(node, partition))
         };
-        let is_kept = |partition| keeps_for_good(knowledge, node, partition);
+        let is_kept = |partition| retains_permanently(knowledge, node, partition);
         Some(if knowledge.lost().contains(&node) {
             NoRole::Lost
         } else if !knowledge.newest_first().any(is_member) {
@@ -66,8 +66,8 @@ impl NoRole {
         })
     }
 
-    /// What that means for the node `id`, and what to do next. Follows a word for the node; `options` are those that
-    /// commands need.
+    /// Describes the consequence for node `id` and the next step, as a phrase that follows "this node" or the node's
+    /// name. `options` is appended to the suggested commands.
     pub fn advice(self, id: &str, options: &str) -> String {
         let assign = format!("trellis layout assign {id} --zone ZONE --capacity SIZE{options}");
         match self {
@@ -86,7 +86,7 @@ impl NoRole {
                  status{options}` shows that all replicas are in sync, stop it and delete its directories. To add it \
                  again, run: {assign}"
             ),
-            // While it runs, it goes on deleting blocks that no row names any more, also where the row was lost.
+            // A running node keeps collecting unreferenced blocks, including those whose rows were lost.
             NoRole::Kept => {
                 "is no longer in the layout, but may hold data that was lost when a layout was forced: stop it and \
                  keep its directories; see docs/operate/disaster-recovery.md"
@@ -99,19 +99,19 @@ impl NoRole {
     }
 }
 
-/// Says in the log, once, that this node was removed, and what to do next. That it was declared lost is said elsewhere.
-pub async fn tell_removal(env: Env, standing: Arc<Standing>, layouts: Arc<Layouts>, me: NodeName) {
-    let (mut changes, mut told) = (layouts.changes(), None);
+/// Logs once that this node was removed or left out, and the next step. Being declared lost is logged elsewhere.
+pub async fn log_removal(env: Env, standing: Arc<PeerTrust>, layouts: Arc<Layouts>, me: NodeName) {
+    let (mut changes, mut logged) = (layouts.changes(), None);
     loop {
-        env.clock.sleep(TELL_AFTER).await;
-        // Who came back with an older copy of its disk was told what to do, and must not be taken in again.
+        env.clock.sleep(LOG_DELAY).await;
+        // A node that was rejected for an outdated disk has already logged its advice, and must not be added again.
         let why = NoRole::of(&layouts.now().peer.knowledge, me.id()).filter(|_| standing.refused().is_none());
-        if let Some(news @ (NoRole::LeftOut | NoRole::Leaving | NoRole::Removed | NoRole::Kept)) =
-            why.filter(|_| why != told)
+        if let Some(reason @ (NoRole::LeftOut | NoRole::Leaving | NoRole::Removed | NoRole::Kept)) =
+            why.filter(|_| why != logged)
         {
-            tracing::warn!("this node {}", news.advice(&me.to_string(), ""));
+            tracing::warn!("this node {}", reason.advice(&me.to_string(), ""));
         }
-        told = why;
+        logged = why;
         changes.changed().await;
     }
 }
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_removed_node_is_told_from_a_new_one_and_from_one_that_is_still_needed() {
+    fn new_leaving_and_removed_nodes_are_distinguished() {
         let [one, two, three, stranger] = [1, 2, 3, 4].map(member);
         let first = initial(vec![one.clone(), two, three], 2, 8).unwrap();
         let mut wanted = first.wanted();
@@ -141,14 +141,14 @@ mod tests {
         knowledge.learn(second).unwrap();
         assert_eq!(NoRole::of(&knowledge, one.id), Some(NoRole::Leaving));
         for partition in first.partitions() {
-            knowledge.hear(partition, View { lo, hi });
+            knowledge.adopt_view(partition, View { lo, hi });
         }
         assert_eq!(NoRole::of(&knowledge, one.id), Some(NoRole::Removed));
         assert_eq!(NoRole::of(&knowledge, stranger.id), Some(NoRole::New));
     }
 
     #[test]
-    fn a_removed_node_keeps_its_folders_if_a_force_may_have_cost_something_that_it_held() {
+    fn removed_node_is_kept_if_a_forced_layout_may_have_lost_its_data() {
         let first = initial([1, 2, 3].map(member).to_vec(), 2, 8).unwrap();
         let gone = member(1).id;
         let mut wanted = first.wanted();
@@ -170,7 +170,7 @@ mod tests {
                 knowledge.learn(layout).unwrap();
             }
             for partition in first.partitions() {
-                knowledge.hear(partition, View { lo, hi });
+                knowledge.adopt_view(partition, View { lo, hi });
             }
             NoRole::of(&knowledge, gone)
         };

@@ -1,34 +1,39 @@
-//! The other nodes as this one sees them.
+//! The status of all nodes, as seen from this one.
 
 use std::collections::BTreeMap;
 
 use trellis_cluster::folder::NodeName;
-use trellis_config::membership::{Contact, Known};
+use trellis_config::membership::{Contact, KnownPeer};
 use trellis_link::{LaneState, LaneStatus, PeerId, PeerStatus};
 use trellis_spec::layout::{Knowledge, Member};
 
+use super::mismatch::ClusterSetting;
 use super::no_role::NoRole;
-use super::odd::Shared;
 use super::{LinkState, NodeRole, NodeStatus};
 
-/// What to do about a node that is not dialed.
+/// The advice for a node whose address is unknown.
 const NO_ADDRESS: &str = "its address is unknown: start it so that it announces its address, or run `trellis node connect \
                           ID@HOST:PORT`";
 
-/// Enough of an id to tell nodes apart.
+/// The length of an abbreviated node ID.
 const ID_DIGITS: usize = 16;
 
-/// A node that a layout names, or that is known otherwise.
+/// A node that is in the layout or in the address book.
 struct ListedNode<'a> {
     name: NodeName,
     member: Option<&'a Member>,
     host: Option<String>,
-    /// How it is for all that is known without the links.
+    /// The state to report if there is no peer connection to the node.
     state: LinkState,
 }
 
-/// The nodes of the newest layout by zone, then those without a role.
-pub(crate) fn nodes(knowledge: &Knowledge, known: &[Known], mine: &Contact, peers: &[PeerStatus]) -> Vec<NodeStatus> {
+/// Lists the nodes of the newest layout by zone, followed by the nodes without a role.
+pub(crate) fn nodes(
+    knowledge: &Knowledge,
+    known: &[KnownPeer],
+    mine: &Contact,
+    peers: &[PeerStatus],
+) -> Vec<NodeStatus> {
     let Some(newest) = knowledge.newest() else {
         return Vec::new();
     };
@@ -71,19 +76,23 @@ pub(crate) fn nodes(knowledge: &Knowledge, known: &[Known], mine: &Contact, peer
     let mut nodes: Vec<NodeStatus> = found.into_values().map(status).collect();
     let rank = |node: &NodeStatus| (node.role == NodeRole::None, node.zone.clone(), node.id.clone());
     nodes.sort_by_cached_key(rank);
-    let called = self::names(&nodes);
-    for (node, name) in nodes.iter_mut().zip(called) {
+    let display_names = self::names(&nodes);
+    for (node, name) in nodes.iter_mut().zip(display_names) {
         node.name = name.unwrap_or_default();
     }
-    let moved: Vec<Option<String>> = nodes.iter().map(|node| elsewhere(node, &nodes, "")).collect();
+    let moved: Vec<Option<String>> = nodes
+        .iter()
+        .map(|node| describe_address_conflict(node, &nodes, ""))
+        .collect();
     for (node, moved) in nodes.iter_mut().zip(moved) {
         node.problem = moved.or(node.problem.take());
     }
     nodes
 }
 
-/// What to say of a node at whose address another one answers, and what to do about it; `options` are those that commands need.
-pub fn elsewhere(node: &NodeStatus, nodes: &[NodeStatus], options: &str) -> Option<String> {
+/// Describes the problem and the next step if a different node responds at this node's address. `options` is appended
+/// to the suggested commands.
+pub fn describe_address_conflict(node: &NodeStatus, nodes: &[NodeStatus], options: &str) -> Option<String> {
     let other = node.answered_by.as_ref()?;
     let is_free = nodes
         .iter()
@@ -153,7 +162,7 @@ fn link_state(state: &LaneState) -> LinkState {
     }
 }
 
-/// What to show when the two connections to a node fare differently.
+/// Combines the states of the two connections to a node.
 fn worse(a: LinkState, b: LinkState) -> LinkState {
     let rank = |state: &LinkState| match state {
         LinkState::ThisNode => 0,
@@ -188,22 +197,22 @@ fn problem(lane: &LaneStatus) -> Option<String> {
     }
 }
 
-fn differs(lane: &LaneStatus) -> Option<Shared> {
+fn differs(lane: &LaneStatus) -> Option<ClusterSetting> {
     match &lane.state {
-        LaneState::Failing(failure) => Shared::of(failure),
+        LaneState::Failing(failure) => ClusterSetting::of(failure),
         LaneState::Connecting | LaneState::Connected { .. } | LaneState::Lost | LaneState::NoAddress => None,
     }
 }
 
-/// What tells each node from all others: its zone, or that with its machine where several share a zone; without a role its
-/// machine. Nothing where that is not enough.
+/// A unique display name for each node: its zone, or `ZONE/HOST` if several nodes share the zone. A node without a role
+/// is named by its host. `None` if no such name is unique.
 pub fn names(nodes: &[NodeStatus]) -> Vec<Option<String>> {
-    // The longer name is for those that share the shorter one.
+    // Each node gets the first of its candidates that no other node has.
     let names: Vec<[Option<String>; 2]> = nodes.iter().map(candidates).collect();
-    let is_alone = |name: &&String| names.iter().flatten().flatten().filter(|other| other == name).count() == 1;
+    let is_unique = |name: &&String| names.iter().flatten().flatten().filter(|other| other == name).count() == 1;
     names
         .iter()
-        .map(|names| names.iter().flatten().find(is_alone).cloned())
+        .map(|names| names.iter().flatten().find(is_unique).cloned())
         .collect()
 }
 
@@ -217,8 +226,8 @@ fn candidates(node: &NodeStatus) -> [Option<String>; 2] {
     }
 }
 
-/// The nodes that are meant by a beginning of their ids, or else by their name, a tag, or the name of their machine.
-pub fn called<'n>(nodes: &'n [NodeStatus], wanted: &str) -> Vec<&'n NodeStatus> {
+/// Finds the nodes whose ID starts with `wanted` or, if there are none, those with that name, tag or host name.
+pub fn find_nodes<'n>(nodes: &'n [NodeStatus], wanted: &str) -> Vec<&'n NodeStatus> {
     if wanted.is_empty() {
         return Vec::new();
     }
@@ -226,11 +235,11 @@ pub fn called<'n>(nodes: &'n [NodeStatus], wanted: &str) -> Vec<&'n NodeStatus> 
     if !by_id.is_empty() {
         return by_id;
     }
-    let is_called = |node: &&NodeStatus| {
+    let is_match = |node: &&NodeStatus| {
         let is_tagged = node.tags.iter().any(|tag| tag == wanted);
         is_tagged || node.name == wanted || node.host.as_deref() == Some(wanted)
     };
-    nodes.iter().filter(is_called).collect()
+    nodes.iter().filter(is_match).collect()
 }
 
 #[cfg(test)]
@@ -238,13 +247,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_two_connections_the_worse_one_is_shown() {
+    fn worse_of_two_connection_states_is_reported() {
         assert_eq!(worse(LinkState::Connected, LinkState::Failing), LinkState::Failing);
         assert_eq!(worse(LinkState::Lost, LinkState::Connected), LinkState::Lost);
     }
 
     #[test]
-    fn of_a_node_without_an_address_it_is_said_that_it_has_none() {
+    fn node_without_an_address_is_reported_with_advice() {
         let name = |node: u8| NodeName {
             key: PeerId([node; 32]),
             disk: [node; 16],

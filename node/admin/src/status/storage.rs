@@ -1,4 +1,4 @@
-//! What the folders of a node take up.
+//! The disk usage of a node's directories.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -6,98 +6,102 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use trellis_storage::{FolderSeen, FolderState, Inodes, Taking};
+use trellis_storage::{BlockDirectoryInfo, FolderState, Inodes, WriteAdmission};
 
+use super::context::NodeComponents;
 use super::disks::{inodes, taking};
-use super::look::Look;
-use super::observer::Seen;
-use super::{BlockFolderStatus, ReturningSpace, StorageStatus};
+use super::sampler::Sampler;
+use super::{BlockFolderStatus, ReclaimableSpace, StorageStatus};
 
-/// Files that are counted for the size of a folder; beyond them the size is a lower bound.
+/// The maximum number of files to count in a directory. Beyond it, the reported size is a lower bound.
 const FILES_COUNTED_MAX: usize = 1_000_000;
-/// A caller waits this long. Then it gets what was counted last: a store with many blocks takes a while.
-const COUNT_WITHIN: Duration = Duration::from_secs(2);
+/// How long a caller waits before it gets the previous count. Counting is slow in a store with many blocks.
+const MEASURE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Looks at the folders of a node.
+/// Measures the directories of a node.
 #[derive(Default)]
 pub(crate) struct Storage {
-    folders: Look<Folders>,
-    /// Costly: all block files are looked at.
-    sizes: Look<BTreeMap<PathBuf, u64>>,
-    inodes: Look<Vec<(String, Inodes)>>,
+    folders: Sampler<FreeSpace>,
+    /// This measurement is expensive, because it visits every block file.
+    sizes: Sampler<BTreeMap<PathBuf, u64>>,
+    inodes: Sampler<Vec<(String, Inodes)>>,
 }
 
-/// What is known without counting.
+/// The measurements that need no directory scan.
 #[derive(Clone)]
-struct Folders {
+struct FreeSpace {
     free_bytes: Option<u64>,
-    blocks: Vec<FolderSeen>,
+    blocks: Vec<BlockDirectoryInfo>,
 }
 
 impl Storage {
     /// The inodes of the data directory and of each mounted block directory, if its file system limits them.
-    pub(crate) async fn inodes(&self, seen: &Seen) -> Vec<(String, Inodes)> {
-        let (data, blocks) = (seen.data_folder.clone(), seen.blocks.clone());
-        let look = move || {
-            let blocks = blocks.folders().into_iter().filter(is_there).map(|folder| folder.path);
+    pub(crate) async fn inodes(&self, components: &NodeComponents) -> Vec<(String, Inodes)> {
+        let (data, blocks) = (components.data_folder.clone(), components.blocks.clone());
+        let read = move || {
+            let blocks = blocks
+                .folders()
+                .into_iter()
+                .filter(is_available)
+                .map(|folder| folder.path);
             let of = |path: PathBuf| Some((path.display().to_string(), inodes(&path)?));
             blocks.chain([data]).filter_map(of).collect()
         };
         self.inodes
-            .look(&seen.env, COUNT_WITHIN, look)
+            .measure(&components.env, MEASURE_TIMEOUT, read)
             .await
             .unwrap_or_default()
     }
 
-    /// How the folders are, and how much is in them.
-    pub async fn status(&self, seen: &Seen) -> StorageStatus {
-        let (data, blocks) = (seen.data_folder.clone(), seen.blocks.clone());
-        let look = move || Folders {
+    /// Reports the state and the size of the directories.
+    pub(crate) async fn status(&self, components: &NodeComponents) -> StorageStatus {
+        let (data, blocks) = (components.data_folder.clone(), components.blocks.clone());
+        let read = move || FreeSpace {
             free_bytes: free_bytes(&data),
             blocks: blocks.folders(),
         };
-        let folders = self.folders.look(&seen.env, COUNT_WITHIN, look).await;
+        let folders = self.folders.measure(&components.env, MEASURE_TIMEOUT, read).await;
         let (free, blocks) = folders.map_or_else(Default::default, |folders| (folders.free_bytes, folders.blocks));
-        let (free_bytes, min_free_bytes) = (free.unwrap_or_default(), seen.min_free_bytes);
-        let there = blocks.iter().filter(|folder| is_there(folder));
-        let counted = [&seen.folders.log, &seen.folders.index].into_iter();
-        let counted: Vec<PathBuf> = counted.chain(there.map(|folder| &folder.path)).cloned().collect();
+        let (free_bytes, min_free_bytes) = (free.unwrap_or_default(), components.min_free_bytes);
+        let available = blocks.iter().filter(|folder| is_available(folder));
+        let counted = [&components.folders.log, &components.folders.index].into_iter();
+        let counted: Vec<PathBuf> = counted.chain(available.map(|folder| &folder.path)).cloned().collect();
         let count = move || {
-            let sized = counted.into_iter().map(|folder| (folder_bytes(&folder), folder));
+            let sized = counted.into_iter().map(|folder| (directory_bytes(&folder), folder));
             sized.map(|(bytes, folder)| (folder, bytes)).collect()
         };
         let sizes = self
             .sizes
-            .look_seldom(&seen.env, COUNT_WITHIN, count)
+            .measure_throttled(&components.env, MEASURE_TIMEOUT, count)
             .await
             .unwrap_or_default();
         let size = |folder: &Path| sizes.get(folder).copied();
-        let block_folder = |folder: FolderSeen| BlockFolderStatus {
-            used_bytes: size(&folder.path).filter(|_| is_there(&folder)),
+        let block_folder = |folder: BlockDirectoryInfo| BlockFolderStatus {
+            used_bytes: size(&folder.path).filter(|_| is_available(&folder)),
             path: folder.path.display().to_string(),
             capacity_bytes: folder.capacity_bytes,
             free_bytes: folder.free_bytes,
             how: folder.how,
         };
         let block_folders: Vec<BlockFolderStatus> = blocks.into_iter().map(block_folder).collect();
-        let taking = taking(&seen.rows, free);
+        let taking = taking(&components.rows, free);
         let has_room = |folder: &BlockFolderStatus| folder.how == FolderState::InUse && folder.free_bytes != Some(0);
         let needed = match taking {
-            Taking::Upkeep | Taking::Nothing => Some(min_free_bytes.saturating_sub(free_bytes)),
-            Taking::Everything if block_folders.iter().any(has_room) => None,
-            Taking::Everything => Some(0),
+            WriteAdmission::Upkeep | WriteAdmission::Nothing => Some(min_free_bytes.saturating_sub(free_bytes)),
+            WriteAdmission::Everything if block_folders.iter().any(has_room) => None,
+            WriteAdmission::Everything => Some(0),
         };
-        let now_us = seen.env.clock.wall_us();
-        let mut by_time = seen.coordinator.replica.repairs().returning.by_time();
-        if taking != Taking::Everything {
-            // The log is cleaned at once.
-            *by_time.entry(now_us).or_default() += seen.rows.wasted_bytes();
+        let now_us = components.env.clock.wall_us();
+        let mut by_time = components.coordinator.replica.repairs().reclaimable.by_time();
+        if taking != WriteAdmission::Everything {
+            // When space is short, the log is compacted immediately.
+            *by_time.entry(now_us).or_default() += components.rows.wasted_bytes();
         }
         StorageStatus {
-            start_counter: seen.opened.start_counter,
-            commit_counter: seen.opened.commit_counter,
-            log_bytes: size(&seen.folders.log).unwrap_or_default(),
-            index_bytes: size(&seen.folders.index).unwrap_or_default(),
+            start_counter: components.opened.start_counter,
+            commit_counter: components.opened.commit_counter,
+            log_bytes: size(&components.folders.log).unwrap_or_default(),
+            index_bytes: size(&components.folders.index).unwrap_or_default(),
             blocks_bytes: block_folders.iter().filter_map(|folder| folder.used_bytes).sum(),
             block_folders,
             free_bytes,
@@ -108,8 +112,9 @@ impl Storage {
     }
 }
 
-/// What comes back, and when there is so much more room as is needed for new data, if any is.
-fn returning(by_time: &BTreeMap<u64, u64>, now_us: u64, needed: Option<u64>) -> Option<ReturningSpace> {
+/// Summarises the reclaimable bytes, which `by_time` lists by their due time in microseconds. `needed` is the amount
+/// that must be reclaimed before the node accepts new data, or `None` if it accepts new data now.
+fn returning(by_time: &BTreeMap<u64, u64>, now_us: u64, needed: Option<u64>) -> Option<ReclaimableSpace> {
     let seconds_to = |due_us: u64| due_us.saturating_sub(now_us).div_ceil(1_000_000);
     let (mut bytes, mut writes_in_s) = (0_u64, None);
     for (due_us, more) in by_time {
@@ -119,25 +124,25 @@ fn returning(by_time: &BTreeMap<u64, u64>, now_us: u64, needed: Option<u64>) -> 
         }
     }
     let (last_us, _) = by_time.last_key_value()?;
-    (bytes > 0).then(|| ReturningSpace {
+    (bytes > 0).then(|| ReclaimableSpace {
         bytes,
         all_in_s: seconds_to(*last_us),
         writes_in_s,
     })
 }
 
-fn is_there(folder: &FolderSeen) -> bool {
+fn is_available(folder: &BlockDirectoryInfo) -> bool {
     !matches!(folder.how, FolderState::Away(_) | FolderState::Emptied(_))
 }
 
-/// What this user may still write on the disk; nothing if the disk does not say.
+/// The space that is available to this user, or `None` if the file system does not report it.
 fn free_bytes(folder: &Path) -> Option<u64> {
     let found = rustix::fs::statvfs(folder).ok()?;
     Some(found.f_bavail.saturating_mul(found.f_frsize))
 }
 
-/// What the files below a folder take up on the disk. Files come and go meanwhile; what cannot be seen is not counted.
-fn folder_bytes(folder: &Path) -> u64 {
+/// The disk usage of all files below a directory. Files that are unreadable or deleted concurrently are skipped.
+fn directory_bytes(folder: &Path) -> u64 {
     const SECTOR_BYTES: u64 = 512;
     let mut folders = vec![folder.to_owned()];
     let (mut bytes, mut counted) = (0, 0);
@@ -163,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn writes_are_taken_again_when_enough_is_back() {
+    fn writes_resume_once_enough_space_is_reclaimed() {
         let by_time = BTreeMap::from([(4_000_000, 10), (9_000_001, 20)]);
         let writes_in_s = |needed| returning(&by_time, 1_000_000, needed).unwrap().writes_in_s;
         assert_eq!(writes_in_s(None), None);
@@ -171,7 +176,7 @@ mod tests {
         assert_eq!(writes_in_s(Some(11)), Some(9));
         assert_eq!(writes_in_s(Some(31)), None);
         let late = returning(&by_time, 60_000_000, Some(1));
-        let at_once = ReturningSpace {
+        let at_once = ReclaimableSpace {
             bytes: 30,
             all_in_s: 0,
             writes_in_s: Some(0),
@@ -181,13 +186,13 @@ mod tests {
     }
 
     #[test]
-    fn the_size_of_a_folder_is_that_of_its_files_at_any_depth() {
+    fn directory_size_includes_nested_files() {
         let home = tempfile::tempdir().unwrap();
-        assert_eq!(folder_bytes(home.path()), 0);
+        assert_eq!(directory_bytes(home.path()), 0);
         fs::create_dir(home.path().join("inner")).unwrap();
         fs::write(home.path().join("inner/file"), vec![7; 100_000]).unwrap();
-        let found = folder_bytes(home.path());
+        let found = directory_bytes(home.path());
         assert!((100_000..200_000).contains(&found), "{found}");
-        assert_eq!(folder_bytes(&home.path().join("none")), 0);
+        assert_eq!(directory_bytes(&home.path().join("none")), 0);
     }
 }

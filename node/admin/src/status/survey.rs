@@ -1,7 +1,6 @@
-//! Looks at how redundant everything is, for those who ask often: load balancers and monitoring.
+//! Cached surveys of the cluster's redundancy, for frequent callers such as load balancers and monitoring.
 //!
-//! A caller waits a moment for a look that is new enough. Callers at the same time share one look, and without callers
-//! there is none.
+//! A caller waits briefly for a fresh survey. Concurrent callers share one survey, and none runs without a caller.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,37 +10,37 @@ use trellis_spec::layout::LayoutVersion;
 
 use crate::sync::{Mutex, MutexGuard, Notify, PoisonError};
 
-/// A look that is not older serves the next who asks.
+/// A survey is reused until it reaches this age.
 pub(super) const FRESH: Duration = Duration::from_secs(5);
 /// How long a load balancer's request waits for a new survey.
 pub(super) const QUICK: Duration = Duration::from_secs(1);
 /// Long enough for a survey in which some node does not respond.
 pub(super) const COMPLETE: Duration = Duration::from_secs(3);
 
-/// What was found, and when it was begun to be looked for.
+/// The result of a survey, and the time at which it started.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Survey {
-    pub(super) begun: Duration,
-    pub(super) begun_ms: u64,
+    pub(super) started: Duration,
+    pub(super) started_ms: u64,
     pub redundancy: Redundancy,
 }
 
-/// See the module.
+/// Runs at most one survey at a time, and caches the latest result.
 #[derive(Debug, Default)]
 pub(super) struct Surveys {
-    now: Mutex<Now>,
+    now: Mutex<SurveyState>,
     done: Notify,
 }
 
 #[derive(Debug, Default)]
-struct Now {
+struct SurveyState {
     last: Option<Arc<Survey>>,
     is_running: bool,
 }
 
 impl Survey {
     fn is_fresh(&self, now: Duration, newest: LayoutVersion) -> bool {
-        self.redundancy.layout == newest && now.saturating_sub(self.begun) <= FRESH
+        self.redundancy.layout == newest && now.saturating_sub(self.started) <= FRESH
     }
 }
 
@@ -50,7 +49,8 @@ impl Surveys {
     pub(super) fn fresh(&self, time: Duration, newest: LayoutVersion) -> Option<Arc<Survey>> {
         self.now().last.clone().filter(|last| last.is_fresh(time, newest))
     }
-    /// The newest look, however old it is; nothing if there was none yet.
+    /// Waits up to `wait` for a fresh survey, and returns the latest one regardless of its age. Returns `None` if no
+    /// survey has finished yet.
     pub(crate) async fn newest(
         self: &Arc<Self>,
         coordinator: &Arc<Coordinator>,
@@ -58,7 +58,7 @@ impl Surveys {
     ) -> Option<Arc<Survey>> {
         let (now, newest) = (coordinator.env.clock.monotonic(), coordinator.layouts().now().newest());
         let is_fresh = |last: &&Arc<Survey>| last.is_fresh(now, newest);
-        // Made before the look at what there is, so that it hears of what changes after it.
+        // Subscribe before reading the state, so that a survey which finishes in between is not missed.
         let done = self.done.notified();
         let is_running = {
             let mut known = self.now();
@@ -70,24 +70,24 @@ impl Surveys {
         if !is_running {
             self.start(coordinator);
         }
-        // What there is then is told, with its age.
+        // After a timeout, the caller gets the previous survey, which records its age.
         let _ = coordinator.env.timeout(wait, done).await;
         self.now().last.clone()
     }
 
-    /// A look that outlives the caller that asked for it.
+    /// Starts a survey in a separate task, so that it outlives its caller.
     fn start(self: &Arc<Self>, coordinator: &Arc<Coordinator>) {
-        let (surveys, looking) = (self.clone(), coordinator.clone());
+        let (surveys, surveyor) = (self.clone(), coordinator.clone());
         let task = async move {
-            let clock = &looking.env.clock;
-            let (begun, begun_ms) = (clock.monotonic(), clock.wall_us() / 1000);
-            let redundancy = assess_redundancy(&looking).await;
+            let clock = &surveyor.env.clock;
+            let (started, started_ms) = (clock.monotonic(), clock.wall_us() / 1000);
+            let redundancy = assess_redundancy(&surveyor).await;
             let survey = Survey {
-                begun,
-                begun_ms,
+                started,
+                started_ms,
                 redundancy,
             };
-            *surveys.now() = Now {
+            *surveys.now() = SurveyState {
                 last: Some(Arc::new(survey)),
                 is_running: false,
             };
@@ -96,7 +96,7 @@ impl Surveys {
         coordinator.env.spawner.spawn("survey", Box::pin(task));
     }
 
-    fn now(&self) -> MutexGuard<'_, Now> {
+    fn now(&self) -> MutexGuard<'_, SurveyState> {
         self.now.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,15 +1,15 @@
-//! When a layout is done: one answer for all who ask.
+//! The state of the migration to the newest layout. All commands use this one definition of completion.
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use trellis_cluster::Known;
+use trellis_cluster::LayoutSnapshot;
 use trellis_cluster::folder::NodeName;
 use trellis_link::PeerId;
 use trellis_spec::layout::{Layout, Member, assign};
 use trellis_spec::quorum::NodeId;
 
-use super::observer::Observer;
+use super::context::AdminContext;
 
 /// The state of the migration to the current layout, as shown by `trellis layout apply --wait`, `trellis layout
 /// history` and `trellis status`.
@@ -35,12 +35,12 @@ pub enum Transition {
 }
 
 impl Transition {
-    /// By whether older layouts are needed, and by what each node has.
+    /// Derives the state from whether older layouts are still active, and from the progress of each node.
     pub fn of(state: LayoutState, roles: &[RoleReport]) -> Self {
-        let lacking = || roles.iter().filter(|role| role.shares_synced < role.shares);
-        let copying = lacking().filter(|role| role.is_connected);
+        let unsynced = || roles.iter().filter(|role| role.shares_synced < role.shares);
+        let copying = unsynced().filter(|role| role.is_connected);
         let shares = copying.map(|role| role.shares - role.shares_synced).sum();
-        let nodes: Vec<String> = lacking().map(|role| role.id.clone()).collect();
+        let nodes: Vec<String> = unsynced().map(|role| role.id.clone()).collect();
         match (state, shares, nodes.as_slice()) {
             (LayoutState::Moving, ..) => Transition::Moving,
             (LayoutState::Settled, 0, []) => Transition::Done,
@@ -142,15 +142,15 @@ pub struct Stuck {
     pub away: Vec<NodeName>,
 }
 
-/// Shares of rows and of blocks, and how many of them are where they belong.
+/// A number of row and block partition replicas, and how many of them are synced.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Progress {
     pub synced: usize,
     pub shares: usize,
 }
 
-/// Of one node.
-pub(crate) fn progress_of(known: &Known, layout: &Layout, node: NodeId) -> Progress {
+/// The sync progress of one node in a layout.
+pub(crate) fn progress_of(known: &LayoutSnapshot, layout: &Layout, node: NodeId) -> Progress {
     let held = layout.partitions().filter(|partition| layout.holds(node, *partition));
     held.fold(Progress::default(), |sum, partition| Progress {
         synced: sum.synced + usize::from(known.synced(partition, node) >= layout.version),
@@ -158,8 +158,8 @@ pub(crate) fn progress_of(known: &Known, layout: &Layout, node: NodeId) -> Progr
     })
 }
 
-/// The numbers of the layouts that some partition needs.
-pub(crate) fn active(known: &Known, newest: &Layout) -> BTreeSet<u64> {
+/// The versions of the layouts that are still active for some partition.
+pub(crate) fn active(known: &LayoutSnapshot, newest: &Layout) -> BTreeSet<u64> {
     let needed = |partition| {
         let view = known.peer.knowledge.view(partition);
         view.lo.0..=view.hi.0
@@ -167,16 +167,16 @@ pub(crate) fn active(known: &Known, newest: &Layout) -> BTreeSet<u64> {
     newest.partitions().flat_map(needed).collect()
 }
 
-/// Whether everything is where the newest layout wants it.
-pub(crate) fn transition(observer: &Observer, known: &Known) -> Transition {
+/// The state of the migration to the newest layout.
+pub(crate) fn transition(context: &AdminContext, known: &LayoutSnapshot) -> Transition {
     let transition = |newest| {
         let state = LayoutState::of(active(known, newest).len());
-        Transition::of(state, &roles(observer, known, newest))
+        Transition::of(state, &roles(context, known, newest))
     };
     known.peer.knowledge.newest().map(transition).unwrap_or_default()
 }
 
-pub(crate) fn roles(observer: &Observer, known: &Known, newest: &Layout) -> Vec<RoleReport> {
+pub(crate) fn roles(context: &AdminContext, known: &LayoutSnapshot, newest: &Layout) -> Vec<RoleReport> {
     let role = |member: &Member| {
         let held = newest
             .row_partitions()
@@ -190,7 +190,7 @@ pub(crate) fn roles(observer: &Observer, known: &Known, newest: &Layout) -> Vec<
             partitions: held.count(),
             shares_synced: progress.synced,
             shares: progress.shares,
-            is_connected: observer.is_connected(PeerId(member.key)),
+            is_connected: context.is_connected(PeerId(member.key)),
         }
     };
     let mut roles: Vec<RoleReport> = newest.members.iter().map(role).collect();
@@ -216,11 +216,11 @@ mod tests {
     }
 
     #[test]
-    fn a_layout_is_done_when_everybody_has_what_it_gives_them() {
+    fn transition_is_done_when_every_node_is_synced() {
         let of = |state, roles: &[RoleReport]| Transition::of(state, roles);
-        let whole = [role("a", 4, true), role("b", 4, false)];
-        assert_eq!(of(LayoutState::Settled, &whole), Transition::Done);
-        assert_eq!(of(LayoutState::Moving, &whole), Transition::Moving);
+        let synced = [role("a", 4, true), role("b", 4, false)];
+        assert_eq!(of(LayoutState::Settled, &synced), Transition::Done);
+        assert_eq!(of(LayoutState::Moving, &synced), Transition::Moving);
         let away = [role("a", 4, true), role("b", 3, false)];
         let nodes = vec!["b".to_owned()];
         assert_eq!(of(LayoutState::Settled, &away), Transition::Waiting { nodes });

@@ -1,4 +1,4 @@
-//! What uploads hold that nobody finished, as operators are told.
+//! The status of incomplete multipart uploads.
 
 use serde::{Deserialize, Serialize};
 use trellis_store::ClusterStore;
@@ -17,8 +17,8 @@ pub struct UploadsStatus {
     pub seen_seconds_ago: u64,
 }
 
-/// What the store saw last; nothing before its first look.
-pub fn status(store: &ClusterStore, now_ms: u64) -> Option<UploadsStatus> {
+/// The result of the store's last scan, or `None` before the first one.
+pub(crate) fn status(store: &ClusterStore, now_ms: u64) -> Option<UploadsStatus> {
     let seen = store.unfinished_uploads()?;
     let since = |ms: u64| now_ms.saturating_sub(ms) / 1000;
     Some(UploadsStatus {

@@ -5,10 +5,10 @@
 //! the status reports as wrong can appear under the verdict "healthy".
 
 use serde::{Deserialize, Serialize};
-use trellis_cluster::{DiskSeen, DiskState, Reason};
-use trellis_storage::{FolderState, Taking};
+use trellis_cluster::{DiskReport, DiskState, Reason};
+use trellis_storage::{FolderState, WriteAdmission};
 
-use super::copies::{LackStatus, PartitionCopies};
+use super::copies::{NodeMissingData, PartitionCopies};
 use super::{HealthState, LinkState, NodeRole, NodeStatus, Status};
 
 /// The length of a node ID as commands print it.
@@ -82,7 +82,7 @@ pub enum ProblemKind {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "LegacyVerdict"))]
 #[serde(rename_all = "kebab-case")]
-pub enum Overall {
+pub enum LegacyVerdict {
     /// Healthy.
     #[default]
     Well,
@@ -92,19 +92,19 @@ pub enum Overall {
     NotServing,
 }
 
-impl Overall {
+impl LegacyVerdict {
     /// The verdict on a status.
     pub fn of(status: &Status) -> Self {
         Assessment::of(status).state.into()
     }
 }
 
-impl From<Verdict> for Overall {
+impl From<Verdict> for LegacyVerdict {
     fn from(verdict: Verdict) -> Self {
         match verdict {
-            Verdict::Healthy => Overall::Well,
-            Verdict::Degraded => Overall::Ailing,
-            Verdict::Unavailable => Overall::NotServing,
+            Verdict::Healthy => LegacyVerdict::Well,
+            Verdict::Degraded => LegacyVerdict::Ailing,
+            Verdict::Unavailable => LegacyVerdict::NotServing,
         }
     }
 }
@@ -222,13 +222,13 @@ fn of_node(status: &Status, node: &NodeStatus) -> Option<Problem> {
 fn of_disks(status: &Status) -> Vec<Problem> {
     let reported = status.disks.iter().flat_map(|node| {
         let disks = node.disks.iter();
-        disks.map(|DiskSeen { folder, state, why, .. }| (&node.id, folder, *state, why.as_ref()))
+        disks.map(|DiskReport { folder, state, why, .. }| (&node.id, folder, *state, why.as_ref()))
     });
     // A node outside the layout is not in `disks`, and neither is a node of an older version.
     let data = match status.storage.taking {
-        Taking::Everything => DiskState::InUse,
-        Taking::Upkeep => DiskState::NearlyFull,
-        Taking::Nothing => DiskState::Full,
+        WriteAdmission::Everything => DiskState::InUse,
+        WriteAdmission::Upkeep => DiskState::NearlyFull,
+        WriteAdmission::Nothing => DiskState::Full,
     };
     let blocks = status.storage.block_folders.iter().map(|folder| {
         let (state, why) = match &folder.how {
@@ -282,7 +282,7 @@ fn disk_problem(state: DiskState) -> Option<(ProblemKind, &'static str, &'static
 }
 
 /// The problem of incomplete replicas, unless one of the `known` problems already explains them.
-fn of_lack(status: &Status, lack: &LackStatus, known: &[Problem]) -> Option<Problem> {
+fn of_lack(status: &Status, lack: &NodeMissingData, known: &[Problem]) -> Option<Problem> {
     let has = |id: &String, kind| {
         let mut of_kind = known.iter().filter(|problem| problem.kind == kind);
         of_kind.any(|problem| problem.node.as_ref() == Some(id))

@@ -1,5 +1,5 @@
-//! What an operator should look at on a node, whether it serves or not: in the status as long as it is so, and in the log when
-//! it is news.
+//! Conditions that need an operator's attention, whether or not the node serves requests. A warning stays in the status
+//! while its condition holds, and is logged when it first appears.
 
 use std::path::Path;
 use std::time::Duration;
@@ -7,25 +7,25 @@ use std::time::Duration;
 use trellis_cluster::{CorruptRows, LossRecords, OlderNode};
 use trellis_config::membership::Contact;
 use trellis_s3api::bucket::BucketName;
-use trellis_storage::is_where_the_machine_has_it;
+use trellis_storage::matches_host_mount;
 
-use super::observer::Observer;
+use super::context::AdminContext;
 
-/// How often it is looked what is new.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+/// The interval between checks for new warnings.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Whether the machine had the data folder where the node sees it, when the node started.
+/// Whether the host had the data directory mounted at the same path as the node, when the node started.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Mounted(bool);
 
 impl Mounted {
-    pub fn look(data: &Path) -> Self {
-        Mounted(is_where_the_machine_has_it(data) == Some(true))
+    pub(super) fn detect(data: &Path) -> Self {
+        Mounted(matches_host_mount(data) == Some(true))
     }
 
-    /// What to say when that is over.
+    /// The warning, if the host has since unmounted or replaced the disk.
     pub(super) fn warning(self, data: &Path) -> Option<String> {
-        let is_detached = self.0 && is_where_the_machine_has_it(data) == Some(false);
+        let is_detached = self.0 && matches_host_mount(data) == Some(false);
         is_detached.then(|| {
             format!(
                 "the disk of {} was unmounted or replaced on the host, but this service still writes to it through \
@@ -37,15 +37,15 @@ impl Mounted {
     }
 }
 
-/// Logs what is new until the node stops.
-pub async fn tell_warnings(observer: Observer) {
-    let mut told = Vec::new();
+/// Logs each new warning until the node stops.
+pub async fn log_warnings(context: AdminContext) {
+    let mut logged = Vec::new();
     loop {
-        let now = observer.warnings().await;
-        let news = now.iter().filter(|warning| !told.contains(*warning));
-        news.for_each(|warning| tracing::warn!("{warning}"));
-        told = now;
-        observer.pause(LOOK_EVERY).await;
+        let now = context.warnings().await;
+        let new_warnings = now.iter().filter(|warning| !logged.contains(*warning));
+        new_warnings.for_each(|warning| tracing::warn!("{warning}"));
+        logged = now;
+        context.pause(CHECK_INTERVAL).await;
     }
 }
 
@@ -100,8 +100,8 @@ pub(super) fn rejected_node(older: &OlderNode) -> Option<String> {
     })
 }
 
-/// What to say of a process that speaks in the name of this node.
-pub(super) fn doubled(other: &Contact, own: &Contact) -> String {
+/// The warning about another process that uses this node's identity.
+pub(super) fn duplicate_node_warning(other: &Contact, own: &Contact) -> String {
     let at = |contact: &Contact, not: &Contact| {
         let mut addresses = contact
             .addresses
@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn two_of_a_node_are_told_apart_by_what_they_do_not_share() {
+    fn duplicate_nodes_are_identified_by_their_distinct_addresses() {
         let contact = |addresses: &[&str]| Contact {
             name: NodeName {
                 key: PeerId([1; 32]),
@@ -136,10 +136,10 @@ mod tests {
             addresses: addresses.iter().map(|address| (*address).to_owned()).collect(),
             host: "garden".to_owned(),
         };
-        let said = doubled(&contact(&["home:1", "10.0.0.2:1"]), &contact(&["home:1", "10.0.0.1:1"]));
+        let warning = duplicate_node_warning(&contact(&["home:1", "10.0.0.2:1"]), &contact(&["home:1", "10.0.0.1:1"]));
         assert!(
-            said.contains("directory, on garden at 10.0.0.2:1; this one is on garden at 10.0.0.1:1."),
-            "{said}"
+            warning.contains("directory, on garden at 10.0.0.2:1; this one is on garden at 10.0.0.1:1."),
+            "{warning}"
         );
     }
 }

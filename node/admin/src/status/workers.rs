@@ -1,32 +1,32 @@
-//! What works in the background of this node, and of all.
+//! The status of background workers, on this node and across the cluster.
 
-use trellis_cluster::{self as cluster, Redundancy, Told, Worker, WorkerError, WorkerReport, WorkerState};
+use trellis_cluster::{self as cluster, ConditionReply, Redundancy, Worker, WorkerError, WorkerReport, WorkerState};
 use trellis_spec::quorum::NodeId;
 
-use super::observer::Observer;
+use super::context::AdminContext;
 use super::{LinkState, NodeWork};
 
-/// What takes a while on the nodes of the layout, as these told of it.
+/// The long-running work that the nodes of the layout reported.
 pub(super) fn of_all(redundancy: &Redundancy, name: impl Fn(NodeId) -> String) -> Vec<NodeWork> {
-    let of_node = |(node, told): (&NodeId, &Told)| {
-        let work = told.condition()?.work.clone();
+    let of_node = |(node, report): (&NodeId, &ConditionReply)| {
+        let work = report.condition()?.work.clone();
         (!work.is_empty()).then(|| NodeWork { id: name(*node), work })
     };
     redundancy.conditions.iter().filter_map(of_node).collect()
 }
 
 /// All workers of a node.
-pub(crate) fn workers(observer: &Observer) -> Vec<WorkerReport> {
-    let coordinator = observer.coordinator();
+pub(crate) fn workers(context: &AdminContext) -> Vec<WorkerReport> {
+    let coordinator = context.coordinator();
     let mut workers = cluster::worker_reports(coordinator);
-    workers.push(membership(observer));
+    workers.push(membership(context));
     workers.sort_by_key(|report| report.worker);
     workers
 }
 
 /// The workers that maintain replicas and membership. Clients of version 0.1 fail on the name of any other worker.
-pub(crate) fn cluster_workers(observer: &Observer) -> Vec<WorkerReport> {
-    let mut workers = workers(observer);
+pub(crate) fn cluster_workers(context: &AdminContext) -> Vec<WorkerReport> {
+    let mut workers = workers(context);
     workers.retain(|report| {
         !matches!(
             report.worker,
@@ -36,9 +36,10 @@ pub(crate) fn cluster_workers(observer: &Observer) -> Vec<WorkerReport> {
     workers
 }
 
-/// Membership never rests: its steps are the nodes that it keeps up with, done where they are connected.
-fn membership(observer: &Observer) -> WorkerReport {
-    let nodes = observer.nodes();
+/// Reports membership as a worker that is always running. Its steps are the other nodes, and the connected ones count
+/// as done.
+fn membership(context: &AdminContext) -> WorkerReport {
+    let nodes = context.nodes();
     let others = nodes.iter().filter(|node| node.state != LinkState::ThisNode);
     let connected = others.clone().filter(|node| node.state == LinkState::Connected);
     let problem = others.clone().find_map(|node| node.problem.clone());
@@ -46,11 +47,11 @@ fn membership(observer: &Observer) -> WorkerReport {
         state: WorkerState::Working,
         steps: others.count() as u64,
         steps_done: connected.count() as u64,
-        seconds: observer.uptime().as_secs(),
-        // The problem is there now.
+        seconds: context.uptime().as_secs(),
+        // The problem is ongoing, so it gets the current time.
         last_error: problem.map(|what| WorkerError {
             what,
-            at_ms: observer.now_ms(),
+            at_ms: context.now_ms(),
         }),
         ..WorkerReport::idle(Worker::Membership)
     }

@@ -1,8 +1,8 @@
 //! Repairs the rows that the row store lists as corrupt, from the other replicas.
 //!
-//! A corrupt inline body is copied from any replica that holds the same value. Otherwise the row is settled above this replica's
-//! ceiling: the other replicas determine the value, and this one accepts it like any write. Rows that cannot be repaired stay
-//! listed, and are reported until they are overwritten or deleted.
+//! A corrupt inline body is copied from any replica that holds the same value. Otherwise the row is settled above this
+//! replica's ceiling: the other replicas determine the value, and this one accepts it like any write. Rows that cannot
+//! be repaired stay listed, and are reported until they are overwritten or deleted.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -25,19 +25,19 @@ use crate::inventory::corrupt::CorruptRows;
 use crate::replica::corrupt::{Corrupt, register_of};
 use crate::replica::items::tables::{ITEM_TABLES, item_of};
 
-/// The interval between two checks of the list, and what each row that stays corrupt adds to it.
+/// The interval between two checks of the list, and its increase for each row that stays corrupt.
 const INTERVAL: Duration = Duration::from_secs(2);
 const INTERVAL_PER_ROW: Duration = Duration::from_millis(20);
-/// Listed keys that are read at a time.
+/// The number of listed keys that are read in one page.
 const PAGE_KEYS: usize = 64;
-/// Rows that a report names.
+/// The maximum number of rows that a report names.
 const NAMED_MAX: usize = 20;
 
 /// Repairs corrupt rows as they are found, forever.
 pub(super) async fn run(coordinator: &Coordinator) {
     loop {
-        let left = repair_all(coordinator).await;
-        let interval = INTERVAL + INTERVAL_PER_ROW * u32::try_from(left).unwrap_or(u32::MAX);
+        let unrepaired = repair_all(coordinator).await;
+        let interval = INTERVAL + INTERVAL_PER_ROW * u32::try_from(unrepaired).unwrap_or(u32::MAX);
         coordinator.env.clock.sleep(interval).await;
     }
 }
@@ -45,7 +45,7 @@ pub(super) async fn run(coordinator: &Coordinator) {
 /// Tries to repair every listed row once, and publishes those that are left. Returns their number.
 #[boxed]
 pub(super) async fn repair_all(coordinator: &Coordinator) -> u64 {
-    let (mut left, mut partitions, mut after) = (CorruptRows::default(), BTreeSet::new(), None);
+    let (mut unrepaired, mut partitions, mut after) = (CorruptRows::default(), BTreeSet::new(), None);
     let partition = |stored: &Bytes| {
         let is_of_items = stored.first().is_some_and(|table| ITEM_TABLES.contains(table));
         Some(
@@ -73,17 +73,17 @@ pub(super) async fn repair_all(coordinator: &Coordinator) -> u64 {
             }
         }
         partitions.extend(remaining.iter().copied().filter_map(partition));
-        left.count += remaining.len() as u64;
-        for key in remaining.into_iter().take(NAMED_MAX - left.first.len()) {
-            left.first.push(name(coordinator, key).await);
+        unrepaired.count += remaining.len() as u64;
+        for key in remaining.into_iter().take(NAMED_MAX - unrepaired.first.len()) {
+            unrepaired.first.push(name(coordinator, key).await);
         }
         if keys.len() < PAGE_KEYS {
-            let count = left.count;
-            coordinator.replica.repairs().corrupt.set(left, partitions);
+            let count = unrepaired.count;
+            coordinator.replica.repairs().corrupt.set(unrepaired, partitions);
             return count;
         }
         after = keys.last().cloned();
-        coordinator.replica.rest(Duration::from_millis(1)).await;
+        coordinator.replica.sleep(Duration::from_millis(1)).await;
     }
 }
 
@@ -140,10 +140,10 @@ async fn restore_body(
     epoch: PartitionEpoch,
     key: &RowKey,
 ) -> Result<bool, CellsError> {
-    let (me, away) = (coordinator.me(), absent_nodes(coordinator));
+    let (me, absent) = (coordinator.me(), absent_nodes(coordinator));
     let mut others = coordinator.nearest_first(place.sets.members());
     others.retain(|node| *node != me);
-    others.sort_by_key(|node| away.contains_key(node));
+    others.sort_by_key(|node| absent.contains_key(node));
     let timeout = Duration::from_millis(coordinator.limits.request_deadline_ms);
     for node in others {
         if let Some(offered) = coordinator.fetch_stored(place, node, key, timeout).await

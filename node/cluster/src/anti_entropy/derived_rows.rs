@@ -1,7 +1,7 @@
 //! Restores corrupt gates and fences from the row of their bucket ([`trellis_spec::derived`]).
 //!
-//! Their ballots are those of the bucket's state, so they cannot be settled. Another replica's copy can be older than the lost
-//! one, but the bucket's row, read after the corruption was found, cannot.
+//! Their ballots are those of the bucket's state, so they cannot be settled. Another replica's copy can be older than
+//! the lost one, but the bucket's row, read after the corruption was found, cannot.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use trellis_env::seeded::NodeRules;
 use trellis_s3api::settings::versioning::Versioning;
 use trellis_spec::derived;
 use trellis_spec::gate::Gate;
-use trellis_spec::listing::Counted;
+use trellis_spec::listing::ReplyFilter;
 use trellis_spec::register::{Accepted, Content, Fetch};
 use trellis_spec::row::{Address, BucketId, Placement, Row, RowKey};
 use trellis_spec::shard::ShardId;
@@ -79,7 +79,7 @@ async fn find_bucket(coordinator: &Coordinator, shard: ShardId) -> Option<Bucket
         gate: None,
     };
     loop {
-        let page = coordinator.list(&span, Counted::All).await.ok()?.page;
+        let page = coordinator.list(&span, ReplyFilter::All).await.ok()?.page;
         let mut maps = page.live().filter_map(|(_, row)| shard_map_in(row));
         if let Some(map) = maps.find(|map| map.gates().contains(&shard)) {
             return Some(map.bucket());

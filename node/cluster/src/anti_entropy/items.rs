@@ -12,12 +12,12 @@ use crate::coordinator::Coordinator;
 use crate::coordinator::items::ItemClient;
 use crate::coordinator::routing::place::Spread;
 use crate::replica::digest::BETWEEN_STEPS;
-use crate::replica::fencing::{Refused, RequestContext};
+use crate::replica::fencing::{ReplicaError, RequestContext};
 use crate::replica::items::tables::{ITEM_TABLES, split_value_key};
 
-/// Audits all items of a partition and repairs what it can. Returns whether anything was damaged.
+/// Audits all items of a partition and repairs them if possible. Returns whether any item was corrupt.
 #[boxed]
-pub(super) async fn audit(coordinator: &Coordinator, partition: Partition) -> Result<bool, Refused> {
+pub(super) async fn audit(coordinator: &Coordinator, partition: Partition) -> Result<bool, ReplicaError> {
     let (mut found_damage, mut is_first) = (false, true);
     loop {
         let audited = coordinator
@@ -31,12 +31,12 @@ pub(super) async fn audit(coordinator: &Coordinator, partition: Partition) -> Re
             return Ok(found_damage);
         }
         is_first = false;
-        coordinator.replica.rest(BETWEEN_STEPS).await;
+        coordinator.replica.sleep(BETWEEN_STEPS).await;
     }
 }
 
-/// Repairs a row that the store lists as corrupt, if it belongs to an item table. `audited` has the partitions that were
-/// audited since the row was listed.
+/// Repairs a row that the store lists as corrupt, if it belongs to an item table. `audited` has the partitions that
+/// were audited since the row was listed.
 pub(super) async fn repair_row(coordinator: &Coordinator, stored: &[u8], audited: &mut BTreeSet<Partition>) {
     let replica = &coordinator.replica;
     let table = stored.first().copied().filter(|table| ITEM_TABLES.contains(table));
@@ -57,9 +57,9 @@ pub(super) async fn repair_row(coordinator: &Coordinator, stored: &[u8], audited
     }
 }
 
-/// Reads an item from a quorum, and stores the content that this replica has lost. An item that cannot be read is left for
-/// the next attempt.
-async fn restore_values(coordinator: &Coordinator, partition: Partition, key: &RowKey) -> Result<(), Refused> {
+/// Reads an item from a quorum, and stores the content that this replica has lost. An item that cannot be read is left
+/// for the next attempt.
+async fn restore_values(coordinator: &Coordinator, partition: Partition, key: &RowKey) -> Result<(), ReplicaError> {
     let Ok(siblings) = ItemClient::new(coordinator).read(key).await else {
         return Ok(());
     };

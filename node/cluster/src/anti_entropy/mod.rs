@@ -1,11 +1,12 @@
-//! Anti-entropy: sees to it that this node holds what it should, and says how far that is known.
+//! Anti-entropy repair: restores the data that this node is missing, and records which partitions are in sync.
 //!
-//! Round after round, each partition is compared with what the other replicas hold ([`crate::comparison`]), several at a
-//! time, and those first of which something is known to be missing ([`crate::inventory::due`]). Leaves that differ
-//! are synced from a majority of the partition's own replicas, by the very protocol by which a new owner syncs all of it
-//! ([`crate::transition::migration`]): rows in flight are settled, never joined.
+//! In each round, the digests of every partition are compared with those of the other replicas (`comparison`). Several
+//! partitions are checked concurrently, starting with those that are known to be missing data
+//! ([`crate::inventory::due`]). Leaves that differ are synced from a majority of the partition's replicas, by the same
+//! protocol that a new owner uses for the entire partition (`transition::migration`). Rows in flight are therefore
+//! settled, never merged.
 //!
-//! What is known of it is kept as [`Evidence`](crate::Evidence).
+//! The results are reported as a [`ReplicaReport`](crate::ReplicaReport).
 
 mod corrupt_rows;
 mod derived_rows;
@@ -28,107 +29,107 @@ use crate::comparison::{Difference, compare, newest_fences};
 use crate::coordinator::Coordinator;
 use crate::coordinator::routing::place::{Place, Spread};
 use crate::health::misses::report_missed_writes;
-use crate::inventory::copies::Seen;
-use crate::inventory::due::Occasion;
-use crate::inventory::evidence::{Repairs, mine};
+use crate::inventory::copies::SyncCheck;
+use crate::inventory::due::Priority;
+use crate::inventory::evidence::{RepairState, assigned_partitions};
 use crate::inventory::workers::Worker;
-use crate::peers::standing::as_us;
+use crate::peers::trust::as_us;
 use crate::replica::local::StartedComparison;
-use crate::transition::migration::{Interrupted, Movers};
+use crate::transition::migration::{Interrupted, Migrator};
 
-/// How long after a look that did not find a partition whole the next one follows.
-const RETRY: Duration = Duration::from_secs(5);
-/// Rows are compared so many times in a round: nothing is read for that.
-const TIMES_ROWS: u32 = 10;
-/// The shortest pause between two series of looks.
-const ROUND_PAUSE: Duration = Duration::from_secs(1);
-/// Partitions that are looked at at a time.
-const LOOKS_AT_A_TIME: usize = 4;
+/// The delay before a partition is checked again if it was not found to be in sync.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
+/// Partitions of rows are compared this many times per repair interval, because that needs no disk reads.
+const ROW_ROUNDS_PER_INTERVAL: u32 = 10;
+/// The minimum delay between two rounds.
+const ROUND_DELAY: Duration = Duration::from_secs(1);
+/// The number of partitions that are checked concurrently.
+const CONCURRENT_CHECKS: usize = 4;
 
-/// See the module.
+/// The background worker that runs anti-entropy repair.
 pub struct Repairer {
     coordinator: Arc<Coordinator>,
-    movers: Movers,
+    migrator: Migrator,
 }
 
-/// The result of a look at a partition.
+/// The result of checking a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Look {
-    /// This node holds what a majority does, now at the latest.
-    Whole {
-        /// How old at the beginning what the disk said of it was.
+enum CheckResult {
+    /// This node has all the data that a majority has, possibly after a repair.
+    InSync {
+        /// The age, at the start of the check, of the disk scan that the check relied on.
         age: Duration,
     },
-    /// It may lack something.
-    Doubtful,
+    /// This node may still be missing data.
+    Unverified,
 }
 
 impl Repairer {
-    /// The repairer of the coordinator's node, which syncs by the same hands as new owners do.
-    pub fn new(coordinator: Arc<Coordinator>, movers: &Movers) -> Self {
+    /// Creates the repairer of the coordinator's node. It shares the bandwidth limit of `migrator`.
+    pub fn new(coordinator: Arc<Coordinator>, migrator: &Migrator) -> Self {
         Repairer {
-            movers: movers.of(Worker::Comparison, coordinator.replica.repairs().repaired.clone()),
+            migrator: migrator.of(Worker::Comparison, coordinator.replica.repairs().repaired.clone()),
             coordinator,
         }
     }
 
-    fn repairs(&self) -> &Repairs {
+    fn repairs(&self) -> &RepairState {
         self.coordinator.replica.repairs()
     }
 
-    /// Goes round after round forever; where something is not known to be whole, it looks again sooner.
+    /// Runs repair rounds forever. A partition that is not known to be in sync is checked again sooner.
     pub async fn run(self) {
         join3(
-            self.take_turns(),
-            self.look_on(),
+            self.schedule_rounds(),
+            self.check_forever(),
             report_missed_writes(&self.coordinator),
         )
         .await;
     }
 
-    /// Everything has its turn once in a pause, and rows have it more often.
-    async fn take_turns(&self) {
-        let pause = Duration::from_millis(self.coordinator.limits.repair_pause_ms) / TIMES_ROWS;
-        for turn in 0.. {
-            let partitions = match turn % TIMES_ROWS {
+    /// Schedules every partition once per repair interval, and the partitions of rows more often.
+    async fn schedule_rounds(&self) {
+        let delay = Duration::from_millis(self.coordinator.limits.repair_pause_ms) / ROW_ROUNDS_PER_INTERVAL;
+        for round in 0.. {
+            let partitions = match round % ROW_ROUNDS_PER_INTERVAL {
                 0 => self.all(),
                 _ => self.coordinator.replica.partitions_of_rows(),
             };
-            self.repairs().due.add(partitions, Occasion::Turn);
-            self.coordinator.env.clock.sleep(pause).await;
+            self.repairs().due.add(partitions, Priority::Routine);
+            self.coordinator.env.clock.sleep(delay).await;
         }
     }
 
-    async fn look_on(&self) {
+    async fn check_forever(&self) {
         loop {
-            self.repairs().due.some().await;
-            self.look_at_due().await;
-            // However much trouble there is, clients have their turn.
-            self.coordinator.env.clock.sleep(ROUND_PAUSE).await;
+            self.repairs().due.added().await;
+            self.check_due().await;
+            // Leaves capacity for client requests even if repairs are requested continuously.
+            self.coordinator.env.clock.sleep(ROUND_DELAY).await;
         }
     }
 
     fn all(&self) -> Vec<Partition> {
-        mine(&self.coordinator.layouts().now())
+        assigned_partitions(&self.coordinator.layouts().now())
     }
 
-    /// Looks at every partition that is due; those that are not whole are due again in a while.
-    async fn look_at_due(&self) {
-        let (repairs, mine) = (self.repairs(), self.all());
+    /// Checks every partition that is due, and schedules a retry for those that are not in sync.
+    async fn check_due(&self) {
+        let (repairs, assigned) = (self.repairs(), self.all());
         let before = repairs.repaired.now();
-        repairs.retain(&mine);
+        repairs.retain(&assigned);
         let (workers, env) = (&repairs.workers, &self.coordinator.env);
         if repairs.due.len() == 0 {
             return;
         }
         workers.begin(env, Worker::Comparison, repairs.due.len() as u64);
-        let hands = (0..LOOKS_AT_A_TIME).map(|_| self.look_at_one_after_the_other());
-        let again = join_all(hands).await.concat();
+        let checks = (0..CONCURRENT_CHECKS).map(|_| self.check_until_none_due());
+        let retries = join_all(checks).await.concat();
         let repaired = repairs.repaired.now();
         if repaired != before {
             tracing::info!(?repaired, "anti-entropy repair restored missing data");
         }
-        match again.len() {
+        match retries.len() {
             0 => workers.end(env, Worker::Comparison),
             count => {
                 let why = format!(
@@ -136,62 +137,62 @@ impl Repairer {
                          progress, or the replicas still differ"
                 );
                 workers.pause(env, Worker::Comparison, why);
-                self.look_again(again);
+                self.retry_later(retries);
             }
         }
     }
 
-    /// Until nothing is due; says what is to be looked at again.
-    async fn look_at_one_after_the_other(&self) -> Vec<(Partition, Occasion)> {
+    /// Checks partitions one at a time until none is due. Returns those that need a retry.
+    async fn check_until_none_due(&self) -> Vec<(Partition, Priority)> {
         let (workers, env) = (&self.repairs().workers, &self.coordinator.env);
-        let mut again = Vec::new();
-        while let Some(taken) = self.repairs().due.take() {
-            let partition = taken.partition;
-            let mut began = Seen {
+        let mut retries = Vec::new();
+        while let Some(guard) = self.repairs().due.take() {
+            let partition = guard.partition;
+            let mut started_check = SyncCheck {
                 until_us: env.clock.wall_us(),
                 at: env.clock.monotonic(),
                 layout: self.coordinator.layouts().now().newest(),
             };
             workers.enter(env, Worker::Comparison, partition);
             workers.expect(Worker::Comparison, self.repairs().due.len());
-            let looked = self.look(partition, began.at).await;
+            let checked = self.check(partition, started_check.at).await;
             workers.leave(Worker::Comparison, partition);
             workers.step(Worker::Comparison);
-            match looked {
-                // It is looked at again soon, for something was found to be gone meanwhile.
-                Some(Look::Whole { .. }) if taken.is_troubled() => {}
-                Some(Look::Whole { age }) => {
-                    began.until_us = began.until_us.saturating_sub(as_us(age));
-                    self.repairs().copies.whole().insert(partition, began);
+            match checked {
+                // Data was found to be missing during the check, so another check is already scheduled.
+                Some(CheckResult::InSync { .. }) if guard.has_urgent_request() => {}
+                Some(CheckResult::InSync { age }) => {
+                    started_check.until_us = started_check.until_us.saturating_sub(as_us(age));
+                    self.repairs().copies.in_sync().insert(partition, started_check);
                 }
-                Some(Look::Doubtful) => {
-                    self.repairs().copies.whole().remove(&partition);
-                    again.push((partition, Occasion::Trouble));
+                Some(CheckResult::Unverified) => {
+                    self.repairs().copies.in_sync().remove(&partition);
+                    retries.push((partition, Priority::Urgent));
                 }
-                // Too few nodes answer: what was known stays true, and does not become newer.
-                None => again.push((partition, taken.occasion)),
+                // Too few replicas responded. The previous result stays valid, but is not renewed.
+                None => retries.push((partition, guard.priority)),
             }
         }
-        again
+        retries
     }
 
-    /// Has these looked at again in a while.
-    fn look_again(&self, partitions: Vec<(Partition, Occasion)>) {
+    /// Makes these partitions due again after [`RETRY_DELAY`].
+    fn retry_later(&self, partitions: Vec<(Partition, Priority)>) {
         let coordinator = Arc::downgrade(&self.coordinator);
-        let pause = self.coordinator.env.clock.sleep(RETRY);
+        let delay = self.coordinator.env.clock.sleep(RETRY_DELAY);
         let task = async move {
-            pause.await;
+            delay.await;
             if let Some(coordinator) = coordinator.upgrade() {
-                for (partition, occasion) in partitions {
-                    coordinator.replica.repairs().due.add([partition], occasion);
+                for (partition, priority) in partitions {
+                    coordinator.replica.repairs().due.add([partition], priority);
                 }
             }
         };
-        self.coordinator.env.spawner.spawn("look again", Box::pin(task));
+        self.coordinator.env.spawner.spawn("retry repair", Box::pin(task));
     }
 
-    /// What no node has is told apart from what is on its way.
-    fn note_lost(&self, partition: Partition, repaired: &Result<(), Interrupted>) {
+    /// Records the blocks that no node has, as opposed to those that have only not been copied yet.
+    fn record_lost(&self, partition: Partition, repaired: &Result<(), Interrupted>) {
         let mut lost = self.repairs().copies.lost();
         match repaired {
             Err(Interrupted::BlockMissing { lost: found, .. }) if found.blocks() > 0 => {
@@ -202,61 +203,61 @@ impl Repairer {
     }
 
     /// Compares a partition and its K2V items, and repairs them. Returns `None` if too few replicas respond.
-    async fn look(&self, partition: Partition, now: Duration) -> Option<Look> {
-        let (mut look, mut lacks_room) = self.look_at_leaves(partition, now).await?;
+    async fn check(&self, partition: Partition, now: Duration) -> Option<CheckResult> {
+        let (mut check, mut is_disk_full) = self.check_leaves(partition, now).await?;
         if !self.coordinator.replica.is_of_blocks(partition)
-            && let Err(interrupted) = self.movers.repair_items(partition).await
+            && let Err(interrupted) = self.migrator.repair_items(partition).await
         {
             let (workers, env) = (&self.repairs().workers, &self.coordinator.env);
             workers.failed(env, Worker::Comparison, &interrupted);
             tracing::debug!(?partition, %interrupted, "repair of items interrupted; it will be retried");
-            (look, lacks_room) = (Look::Doubtful, lacks_room || interrupted.is_full());
+            (check, is_disk_full) = (CheckResult::Unverified, is_disk_full || interrupted.is_full());
         }
-        self.repairs().copies.note_compared(partition, lacks_room);
-        Some(look)
+        self.repairs().copies.record_comparison(partition, is_disk_full);
+        Some(check)
     }
 
-    /// Compares, and syncs the leaves in which that shows a difference; nothing if too few answered. Also returns whether the
-    /// repair failed because the disk is full.
+    /// Compares digests and syncs the leaves that differ. Also returns whether the repair failed because the disk is
+    /// full. Returns `None` if too few replicas respond.
     #[boxed]
-    async fn look_at_leaves(&self, partition: Partition, now: Duration) -> Option<(Look, bool)> {
+    async fn check_leaves(&self, partition: Partition, now: Duration) -> Option<(CheckResult, bool)> {
         let place = self.coordinator.place_of(partition, Spread::Majorities);
-        // In a transition, those who are due sync anyway, and the others are compared when it is over.
+        // During a transition the owners sync anyway, and the partition is compared afterwards.
         if place.view.lo < place.view.hi {
             return None;
         }
         let started = self.coordinator.replica.start_comparison(partition);
         let difference = compare(&self.coordinator, &place).await?;
         let mut doubtful = difference.doubtful;
-        // A repair may take long, and others may have the disk looked at meanwhile: that says nothing of this comparison.
-        let age = self.repairs().looks.age(partition, now);
-        // Where there is one replica, nobody disagrees about data that it lacks.
-        doubtful.extend(self.repairs().copies.lacking(partition).iter());
+        // Read before the repair, which can be slow: a disk scan during the repair is not part of this comparison.
+        let age = self.repairs().disk_scans.age(partition, now);
+        // With a single replica, missing block data causes no difference between digests.
+        doubtful.extend(self.repairs().copies.missing_leaves(partition).iter());
         if doubtful.is_empty() {
             self.repairs().copies.lost().remove(&partition);
             self.renew_ledger(&place, started, &difference).await;
-            return Some((Look::Whole { age }, false));
+            return Some((CheckResult::InSync { age }, false));
         }
-        self.repairs().copies.whole().remove(&partition);
+        self.repairs().copies.in_sync().remove(&partition);
         tracing::debug!(
             ?partition,
             leaves = doubtful.count(),
             "replicas differ; data may be missing on this node"
         );
-        let repaired = self.movers.repair(partition, doubtful).await;
-        self.note_lost(partition, &repaired);
-        let lacks_room = repaired.as_ref().is_err_and(Interrupted::is_full);
+        let repaired = self.migrator.repair(partition, doubtful).await;
+        self.record_lost(partition, &repaired);
+        let is_disk_full = repaired.as_ref().is_err_and(Interrupted::is_full);
         match repaired {
             Ok(()) => {
-                self.note_repaired(partition, &doubtful).await;
+                self.record_repaired(partition, &doubtful).await;
                 self.renew_ledger(&place, started, &difference).await;
-                Some((Look::Whole { age }, false))
+                Some((CheckResult::InSync { age }, false))
             }
             Err(interrupted) => {
                 let (workers, env) = (&self.repairs().workers, &self.coordinator.env);
                 workers.failed(env, Worker::Comparison, &interrupted);
                 tracing::debug!(?partition, %interrupted, "repair interrupted; it will be retried");
-                Some((Look::Doubtful, lacks_room))
+                Some((CheckResult::Unverified, is_disk_full))
             }
         }
     }
@@ -265,7 +266,7 @@ impl Repairer {
 impl Repairer {
     /// Lets [local reads](trellis_spec::local) rely on a comparison whose differences have been repaired.
     async fn renew_ledger(&self, place: &Place, started: Option<StartedComparison>, difference: &Difference) {
-        let Some(started) = started.filter(|_| Ledger::is_renewed_by::<NodeRules>(difference.summed)) else {
+        let Some(started) = started.filter(|_| Ledger::is_renewed_by::<NodeRules>(difference.scope)) else {
             return;
         };
         let newest = match difference.has_same_root {
@@ -278,15 +279,15 @@ impl Repairer {
         }
     }
 
-    /// What these leaves lacked is here now; the next one to lose it would be noticed.
-    async fn note_repaired(&self, partition: Partition, leaves: &LeafSet) {
+    /// Updates the leaves with missing block data after a repair, so that the next loss in them is detected.
+    async fn record_repaired(&self, partition: Partition, leaves: &LeafSet) {
         let replica = &self.coordinator.replica;
         if !replica.is_of_blocks(partition) {
             return;
         }
-        // Where it cannot be read, the next comparison says more.
-        if let Ok(lacking) = replica.lacking_now(partition, &Extent::Leaves(*leaves)).await {
-            self.repairs().copies.note_lacking(partition, lacking);
+        // If the references cannot be read, the next comparison updates the leaves.
+        if let Ok(missing) = replica.leaves_without_data(partition, &Extent::Leaves(*leaves)).await {
+            self.repairs().copies.record_missing_leaves(partition, missing);
         }
     }
 }

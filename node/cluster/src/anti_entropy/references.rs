@@ -8,7 +8,7 @@ use trellis_link::Lane;
 use trellis_spec::derived;
 use trellis_spec::digest::leaves::Extent;
 use trellis_spec::layout::Partition;
-use trellis_spec::peer::{Answer, Call};
+use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::{Verdict, Vote};
 use trellis_spec::row::{BlockName, VersionId};
 
@@ -16,8 +16,8 @@ use crate::common::keyspace::CellsError;
 use crate::coordinator::Coordinator;
 use crate::coordinator::routing::place::Spread;
 
-/// Copies the reference from another replica. If none has it, and those that replied are a majority with this one, the reference
-/// is replaced by one that keeps the block permanently.
+/// Copies the reference from another replica. If none has it, and those that replied are a majority with this one, the
+/// reference is replaced by one that keeps the block permanently.
 #[boxed]
 pub(super) async fn restore(
     coordinator: &Coordinator,
@@ -25,9 +25,9 @@ pub(super) async fn restore(
     block: BlockName,
     version: VersionId,
 ) -> Result<(), CellsError> {
-    let (place, keeper) = (
+    let (place, block_store) = (
         coordinator.place_of(partition, Spread::Majorities),
-        coordinator.replica.keeper(),
+        coordinator.replica.block_store(),
     );
     let timeout = Duration::from_millis(coordinator.limits.request_deadline_ms);
     let before = VersionId(u128::from_be_bytes(version.0).saturating_sub(1).to_be_bytes());
@@ -42,12 +42,12 @@ pub(super) async fn restore(
             limit: 1,
         };
         let pulled = coordinator.call_member(&place, node, Lane::Bulk, pull);
-        let Ok((Answer::References { found, .. }, _)) = coordinator.env.timeout(timeout, pulled).await else {
+        let Ok((CallReply::References { found, .. }, _)) = coordinator.env.timeout(timeout, pulled).await else {
             continue;
         };
         match found.first().map(|pulled| &pulled.reference) {
             Some(copy) if (copy.block, copy.version) == (block, version) => {
-                return keeper.restore_reference(partition, copy).await;
+                return block_store.restore_reference(partition, copy).await;
             }
             Some(_) | None => replied.push(node),
         }
@@ -57,7 +57,7 @@ pub(super) async fn restore(
         && let Some(permanent) = derived::reference::<NodeRules>(block, version)
     {
         tracing::warn!(%block, "no replica has a copy of a corrupt block reference; the block is kept permanently");
-        keeper.restore_reference(partition, &permanent).await?;
+        block_store.restore_reference(partition, &permanent).await?;
     }
     Ok(())
 }

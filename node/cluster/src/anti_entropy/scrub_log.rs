@@ -1,37 +1,37 @@
-//! How far the scrub came, across restarts: to read a large disk takes longer than many a node runs.
+//! The persistent progress of the scrub. A pass over a large disk can take longer than a node's uptime.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use trellis_spec::row::BlockName;
-use trellis_storage::{Change, Room};
+use trellis_storage::{Change, SpaceClass};
 
 use crate::common::keyspace::{CellsError, SCRUB};
 use crate::replica::Replica;
 use crate::wire::{decode, encode};
 
-/// What is remembered. Times are microseconds by this node's clock.
+/// The stored progress. Times are in microseconds since the Unix epoch, by this node's clock.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScrubLog {
-    /// The pass that is under way.
-    pub pass: Option<PassSoFar>,
-    /// The last one that is over.
+    /// The pass in progress.
+    pub pass: Option<PassProgress>,
+    /// When the last pass finished.
     pub(super) last_ended_us: Option<u64>,
-    /// Every block was read and compared with its name since then, when this was written.
+    /// Every block has been verified since this time, as of the writing of this record.
     pub all_read_since_us: Option<u64>,
 }
 
-/// A pass over all blocks, in the order of their names.
+/// The progress of a pass, which visits all blocks in the order of their hashes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PassSoFar {
+pub struct PassProgress {
     pub(super) began_us: u64,
-    /// The last one that was read.
+    /// The last block that was read.
     pub after: Option<BlockName>,
-    /// How many could not be.
+    /// The number of read failures.
     pub(super) unread: u64,
 }
 
 impl Replica {
-    /// What is remembered; nothing if it cannot be read: then a pass begins again.
+    /// The stored progress. If it cannot be read, the default is returned, which starts a new pass.
     pub fn scrub_log(&self) -> ScrubLog {
         let read = || -> Result<Option<ScrubLog>, CellsError> {
             let row = self.cells().rows.get(SCRUB)?.value;
@@ -40,10 +40,10 @@ impl Replica {
         read().ok().flatten().unwrap_or_default()
     }
 
-    /// Remembers this. A crash may take the last of it back, and then some blocks are read twice.
-    pub(super) fn note_scrub(&self, log: &ScrubLog) {
+    /// Stores the progress without a sync. After a crash, some blocks may therefore be read twice.
+    pub(super) fn store_scrub_log(&self, log: &ScrubLog) {
         let batch = vec![(Bytes::from_static(SCRUB), Change::Put(encode(log)))];
-        if let Err(error) = self.cells().rows.apply_within(batch, Room::Upkeep) {
+        if let Err(error) = self.cells().rows.apply_within(batch, SpaceClass::Upkeep) {
             tracing::warn!(%error, "cannot persist scrub progress; the scrub will start over after a restart");
         }
     }

@@ -1,7 +1,10 @@
-//! One node's blocks: data, and the references that keep them.
+//! The blocks of one node: their data, and the references that prevent their deletion.
+//!
+//! No other module adds or removes either. A block's data is deleted only after the removal of its last reference is
+//! durable.
 
-pub(crate) mod doubts;
-pub(crate) mod keeper;
+pub(crate) mod block_store;
 pub mod presence;
 pub mod references;
-pub mod watched;
+pub(crate) mod suspects;
+pub mod traced;

@@ -1,83 +1,84 @@
-//! Whether the data of blocks are here, and how often the disk is asked.
+//! Tracks whether block data is present on this node, and limits how often the disk is scanned for it.
 //!
-//! References are in the trees that replicas compare ([`super::references`]); of their data these say where some are missing. To
-//! ask for that costs an access to the disk for each block of which the system remembers nothing: minutes for one partition of a
-//! large store on a hard disk. So a look at all blocks of a partition pays for a while, the longer it took: until then they
-//! are taken to be here, but for those of which this node is not sure, and these are asked for. A small store is looked at
-//! whenever it is compared.
+//! The digest trees that replicas compare cover only references ([`super::references`]), so missing data must be
+//! detected separately. That costs one disk access per block that the kernel has not cached: minutes for one partition
+//! of a large store on a hard disk. The result of a scan is therefore reused for a time that is proportional to its
+//! duration. During that time, only suspect blocks are looked up, and all others are assumed to be present. A small
+//! store is scanned for every comparison.
 //!
-//! What this node itself does to its blocks is known without a look ([`super::keeper`]). What others do to them, or a disk,
-//! shows when a block is read, when the status is asked for ([`Replica::glance`](crate::replica::Replica)), or at the next
-//! look.
+//! The node's own changes to its blocks are known without a scan. A loss that is caused by another process or a disk is
+//! detected when the block is read, when a status request samples the blocks, or by the next scan.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use trellis_spec::block::{Data, Pulled};
+use trellis_spec::block::{Data, PulledReference};
 use trellis_spec::layout::Partition;
 use trellis_spec::row::BlockReference;
 
 use crate::sync::{Mutex, MutexGuard, PoisonError};
 
-/// After a look nobody looks again for so many times as long as it took.
-const REST: u32 = 20;
+/// The result of a scan stays valid for this multiple of the scan's duration.
+const VALIDITY_FACTOR: u32 = 20;
 
-/// A reference, and what this node has of its data.
+/// A reference, and the state of its data on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LocalReference {
     pub reference: BlockReference,
     pub copy: LocalCopy,
 }
 
-/// The data of a block at this node.
+/// The state of a block's data on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LocalCopy {
-    /// They take so many bytes.
+    /// The data is present and has this size in bytes.
     Here(u64),
-    /// They are not here.
+    /// The data is not present.
     Absent,
-    /// They may lie on a disk that is away, or cannot be read.
+    /// The data may be on an unavailable disk, or cannot be read.
     Unknown,
 }
 
 impl LocalReference {
-    /// How much the data take here; nothing if they cannot be had here, for whatever reason: then this node needs another
+    /// The size of the data on disk. `None` if it is unavailable for any reason, in which case this node needs a new
     /// copy.
-    pub fn bytes(&self) -> Option<u64> {
+    pub(crate) fn bytes(&self) -> Option<u64> {
         match self.copy {
             LocalCopy::Here(bytes) => Some(bytes),
             LocalCopy::Absent | LocalCopy::Unknown => None,
         }
     }
 
-    /// What another node is told that pulls it. Data of which this one does not know count as held: what no source holds
-    /// was never acknowledged, and this node cannot say that. The puller then looks for them, here and elsewhere, and is
-    /// not synced before it found them.
-    pub fn told(self) -> Pulled {
+    /// The reference as it is reported to a node that pulls it.
+    ///
+    /// Data in an unknown state is reported as present, because the puller assumes that data which no source has was
+    /// never acknowledged. The puller then requests the data from this and other nodes, and is not synced until it has
+    /// found it.
+    pub(crate) fn into_pulled(self) -> PulledReference {
         let data = match self.copy {
             LocalCopy::Here(_) | LocalCopy::Unknown => Data::Verified,
             LocalCopy::Absent => Data::Absent,
         };
-        Pulled {
+        PulledReference {
             reference: self.reference,
             data,
         }
     }
 }
 
-/// What a look found.
+/// The totals of a scan.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Scanned {
-    /// References that there were.
+pub struct ScanTotals {
+    /// The number of references.
     pub references: u64,
-    /// Blocks that were here.
+    /// The number of blocks that were present.
     pub blocks: u64,
-    /// Bytes that they take.
+    /// Their size in bytes.
     pub bytes: u64,
 }
 
-impl Scanned {
-    /// How many blocks are here by now, and how many bytes they take, if there are so many references.
+impl ScanTotals {
+    /// Estimates the current number of blocks and bytes from the current number of references.
     pub fn now(&self, references: u64) -> (u64, u64) {
         let part = |of: u64| u128::from(of) * u128::from(references) / u128::from(self.references.max(1));
         let [blocks, bytes] = [self.blocks, self.bytes].map(|of| u64::try_from(part(of)).unwrap_or(u64::MAX));
@@ -85,120 +86,121 @@ impl Scanned {
     }
 }
 
-/// The last look at each partition's blocks.
+/// The latest scan of each partition of blocks.
 #[derive(Debug, Default)]
 pub struct DiskScans(Mutex<Table>);
 
 #[derive(Debug, Default)]
 struct Table {
-    last: BTreeMap<Partition, Look>,
-    /// When the last completed look began.
-    seen: BTreeMap<Partition, Duration>,
-    /// Looks that were begun.
-    begun: u64,
+    last: BTreeMap<Partition, ScanState>,
+    /// When the last completed scan started.
+    completed: BTreeMap<Partition, Duration>,
+    /// The number of scans that have started.
+    started_count: u64,
 }
 
-/// A look at all blocks of a partition.
+/// The state of a scan of all blocks of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Look {
-    /// It is going on, and has this number.
-    GoingOn(u64),
-    /// It is over.
+enum ScanState {
+    /// The scan with this number is in progress.
+    InProgress(u64),
+    /// The scan has finished.
     Done {
-        /// Until this moment, what it found is taken to be so.
-        pays_until: Duration,
-        found: Scanned,
+        /// The result is valid until this monotonic time.
+        valid_until: Duration,
+        found: ScanTotals,
     },
 }
 
-/// The holder of this looks; nobody else does meanwhile.
+/// The exclusive right to scan a partition.
 #[derive(Debug)]
 pub struct ScanGuard<'a> {
-    looks: &'a DiskScans,
+    scans: &'a DiskScans,
     partition: Partition,
     number: u64,
-    began: Duration,
+    started: Duration,
 }
 
-/// What to do about a partition of blocks.
+/// Whether the caller must scan a partition of blocks.
 #[derive(Debug)]
-pub enum Turn<'a> {
-    /// There is no need to look: all but those of which the node is not sure were here a while ago.
-    Seen(Scanned),
-    /// Look.
+pub enum ScanDecision<'a> {
+    /// No scan is needed: a recent one found all blocks, except for the suspect ones.
+    Cached(ScanTotals),
+    /// The caller must scan the partition.
     Scan(ScanGuard<'a>),
-    /// Somebody else is looking.
-    Taken,
+    /// Another task is scanning it.
+    Busy,
 }
 
 impl DiskScans {
-    /// Whose turn it is to look at a partition's blocks, if anybody's.
-    pub fn turn(&self, partition: Partition, now: Duration) -> Turn<'_> {
+    /// Returns the result of a recent scan, or else the right to scan unless another task has it.
+    pub fn try_scan(&self, partition: Partition, now: Duration) -> ScanDecision<'_> {
         let mut table = self.table();
         match table.last.get(&partition).copied() {
-            Some(Look::GoingOn(_)) => return Turn::Taken,
-            Some(Look::Done { pays_until, found }) if now < pays_until => return Turn::Seen(found),
-            Some(Look::Done { .. }) | None => {}
+            Some(ScanState::InProgress(_)) => return ScanDecision::Busy,
+            Some(ScanState::Done { valid_until, found }) if now < valid_until => return ScanDecision::Cached(found),
+            Some(ScanState::Done { .. }) | None => {}
         }
-        table.begun += 1;
-        let number = table.begun;
-        table.last.insert(partition, Look::GoingOn(number));
-        Turn::Scan(ScanGuard {
-            looks: self,
+        table.started_count += 1;
+        let number = table.started_count;
+        table.last.insert(partition, ScanState::InProgress(number));
+        ScanDecision::Scan(ScanGuard {
+            scans: self,
             partition,
             number,
-            began: now,
+            started: now,
         })
     }
 
-    /// How old at this moment what the disk said of a partition's blocks was. Partitions of rows are never looked at: what
-    /// they hold is known.
+    /// The time since the last completed scan of a partition started. It is zero for partitions of rows, which need no
+    /// scans.
     pub fn age(&self, partition: Partition, now: Duration) -> Duration {
-        let seen = self.table().seen.get(&partition).copied();
-        now.saturating_sub(seen.unwrap_or(now))
+        let completed = self.table().completed.get(&partition).copied();
+        now.saturating_sub(completed.unwrap_or(now))
     }
 
-    /// Something is gone, or may be: the next one to ask looks at the disk. A look that is going on may have passed by.
-    pub fn doubt(&self, partitions: &[Partition]) {
+    /// Forces a new scan because data may be missing. A scan in progress is invalidated too, because it may have passed
+    /// that data.
+    pub fn invalidate(&self, partitions: &[Partition]) {
         self.table().last.retain(|partition, _| !partitions.contains(partition));
     }
 
     fn table(&self) -> MutexGuard<'_, Table> {
-        // Entries are replaced one by one.
+        // Each update affects one entry, so a panic leaves the table consistent.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl ScanGuard<'_> {
-    /// The look is over, and found what the node does not know by itself to be missing.
-    pub fn done(self, now: Duration, found: Scanned) {
-        let took = now.saturating_sub(self.began);
-        let done = Look::Done {
-            pays_until: now.saturating_add(took.saturating_mul(REST)),
+    /// Finishes the scan. Any missing blocks must already be recorded as suspect.
+    pub fn done(self, now: Duration, found: ScanTotals) {
+        let took = now.saturating_sub(self.started);
+        let done = ScanState::Done {
+            valid_until: now.saturating_add(took.saturating_mul(VALIDITY_FACTOR)),
             found,
         };
-        let mut table = self.looks.table();
-        // Unless somebody doubted meanwhile.
-        if table.last.get(&self.partition) == Some(&Look::GoingOn(self.number)) {
+        let mut table = self.scans.table();
+        // The scan may have been invalidated in the meantime.
+        if table.last.get(&self.partition) == Some(&ScanState::InProgress(self.number)) {
             table.last.insert(self.partition, done);
-            table.seen.insert(self.partition, self.began);
+            table.completed.insert(self.partition, self.started);
         }
     }
 
-    /// The look is over, and found so much to be missing that the next one to ask looks again.
-    pub(crate) fn found_much_missing(self) {
-        let mut table = self.looks.table();
-        if table.last.get(&self.partition) == Some(&Look::GoingOn(self.number)) {
-            table.seen.insert(self.partition, self.began);
+    /// Finishes a scan that found too many blocks missing for its result to be reused.
+    pub(crate) fn finish_without_caching(self) {
+        let mut table = self.scans.table();
+        if table.last.get(&self.partition) == Some(&ScanState::InProgress(self.number)) {
+            table.completed.insert(self.partition, self.started);
         }
     }
 }
 
 impl Drop for ScanGuard<'_> {
-    /// A scan that gives up, or found too much, leaves the turn to the next one.
+    /// After a scan that was abandoned or cannot be reused, the next caller scans again.
     fn drop(&mut self) {
-        let mut table = self.looks.table();
-        if table.last.get(&self.partition) == Some(&Look::GoingOn(self.number)) {
+        let mut table = self.scans.table();
+        if table.last.get(&self.partition) == Some(&ScanState::InProgress(self.number)) {
             table.last.remove(&self.partition);
         }
     }

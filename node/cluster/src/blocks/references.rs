@@ -1,33 +1,34 @@
-//! References to blocks, and the marks of blocks that have none left, in the row store.
+//! The block references in the row store, and the deletion marks of blocks that have no reference left.
 //!
-//! They lie beside the rows of the block's partition: `partition, block, version` is the key of a reference, `partition,
-//! block` that of a mark. What is to be collected is found by walking over them, so nothing of it is lost at a restart.
+//! Both are stored in the block's partition. The key of a reference is `partition, block, version`, and that of a mark
+//! is `partition, block`. Garbage collection scans these tables, so a restart loses no pending work.
 //!
-//! The tree of a partition's references, which replicas compare, is kept up to date in the very step that adds or removes one
-//! ([`Kept`]).
+//! The digest tree of a partition's references, which replicas compare, is updated in the same step that adds or
+//! removes a reference (`RunningTotal`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use trellis_env::tags::table::{BLOCK_MARKS, BLOCK_REFERENCES};
-use trellis_spec::block::{Held, Mark};
+use trellis_spec::block::{Mark, ReferenceState};
 use trellis_spec::digest::leaves::Tree;
 use trellis_spec::layout::Partition;
 use trellis_spec::row::{BlockName, BlockReference, VersionId, successor};
-use trellis_storage::{Batch, Change, Position, Room, Rows, RowsError, Versioned};
+use trellis_storage::{Batch, Change, Position, Rows, RowsError, SpaceClass, Versioned};
 
-use crate::common::kept::{Kept, PartitionLocks, Read};
 use crate::common::keyspace::{CellsError, PREFIX_BYTES, PartitionEpoch, end_of, physical};
+use crate::common::running_total::{PartitionLocks, RunningTotal, ScanProgress};
 use crate::wire::{decode, encode};
 
-/// Bytes of a block's name.
+/// The length of a block's hash.
 const NAME_BYTES: usize = 32;
 
-/// References that are read at a time for a tree. A request that adds one does not wait for more.
+/// The number of references that are read in one step of building a tree. It bounds the wait of a request that adds
+/// one.
 const READ_REFERENCES: usize = 100;
 
-/// Where a walk goes on.
+/// The key at which a scan continues.
 pub(crate) type Bookmark = Bytes;
 
 /// The references and marks of one node.
@@ -37,18 +38,18 @@ pub struct References {
     trees: PartitionLocks<Trees>,
 }
 
-/// Boxed, because a map makes room for eleven, and most have one.
-type Trees = BTreeMap<Partition, Box<Kept<Referred>>>;
+/// Boxed because a `BTreeMap` node allocates space for eleven values, and most of these maps have only one.
+type Trees = BTreeMap<Partition, Box<RunningTotal<ReferenceTotals>>>;
 
 /// The totals of a partition's references.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Referred {
+pub struct ReferenceTotals {
     pub tree: Tree,
-    /// How many there are.
+    /// The number of references.
     pub count: u64,
 }
 
-impl Referred {
+impl ReferenceTotals {
     pub fn add(&mut self, reference: &BlockReference) {
         self.tree.add(&reference.block.0, &[&reference.version.0]);
         self.count += 1;
@@ -60,15 +61,15 @@ impl Referred {
     }
 }
 
-/// A block that is marked here.
-pub struct Marked {
+/// A block with a deletion mark.
+pub struct MarkedBlock {
     pub partition: Partition,
     pub block: BlockName,
     pub mark: Mark,
 }
 
-/// A stretch of a walk, and where it goes on if it does.
-pub struct Stretch<T> {
+/// One page of a scan, and the position of the next page if there is one.
+pub struct ScanPage<T> {
     pub found: Vec<T>,
     pub next: Option<Bookmark>,
 }
@@ -81,7 +82,7 @@ impl References {
         }
     }
 
-    /// Keeps a reference, and takes the block's mark away.
+    /// Stores a reference, and removes the block's deletion mark.
     pub fn refer(&self, partition: Partition, reference: &BlockReference) -> Result<Position, CellsError> {
         let (key, mark) = (
             reference_key(partition, reference),
@@ -114,34 +115,34 @@ impl References {
         matches!(found, Err(RowsError::Corrupt))
     }
 
-    /// Is this very reference here?
+    /// Whether this reference is stored.
     pub fn has(&self, partition: Partition, reference: &BlockReference) -> Result<bool, CellsError> {
         Ok(self.rows.get(&reference_key(partition, reference))?.value.is_some())
     }
 
-    /// Has the block another reference than this one?
+    /// Whether the block has any other reference.
     pub(crate) fn has_others(&self, partition: Partition, reference: &BlockReference) -> Result<bool, CellsError> {
         let own = reference_key(partition, reference);
         let found = self.references_to(partition, reference.block, 2)?.value;
         Ok(found.iter().any(|(key, _)| *key != own))
     }
 
-    /// At most `limit` references of a partition after this one, where to go on, and how far the log must be durable
-    /// before they are told of.
-    #[expect(clippy::type_complexity, reason = "three things that belong to one look")]
+    /// Returns at most `limit` references of a partition that follow `after`, the position at which to continue, and
+    /// the log position that must be durable before they are reported.
+    #[expect(clippy::type_complexity, reason = "three results of one scan")]
     pub fn after(
         &self,
         partition: Partition,
         after: Option<(BlockName, VersionId)>,
         limit: usize,
     ) -> Result<(Vec<BlockReference>, Option<(BlockName, VersionId)>, Position), CellsError> {
-        let from = after.map_or_else(Vec::new, behind);
+        let from = after.map_or_else(Vec::new, key_after);
         let found = self.from(partition, &from, limit)?;
         let next = last_of(&found.value, limit);
         Ok((found.value, next, found.written_at))
     }
 
-    /// At most `limit` references of a partition, from this place on.
+    /// At most `limit` references of a partition, starting at the key `from`.
     fn from(
         &self,
         partition: Partition,
@@ -159,9 +160,9 @@ impl References {
         })
     }
 
-    /// The totals of a partition's references, and how far the log must be durable before they may be told. `None`
-    /// before they were read.
-    pub fn sum(&self, partition: Partition) -> Option<Versioned<Referred>> {
+    /// The totals of a partition's references, and the log position that must be durable before they are reported.
+    /// `None` until the references have been read.
+    pub fn sum(&self, partition: Partition) -> Option<Versioned<ReferenceTotals>> {
         let trees = self.trees.lock(partition);
         let kept = trees.get(&partition)?.total()?;
         Some(Versioned {
@@ -170,32 +171,32 @@ impl References {
         })
     }
 
-    /// Reads some more references of a partition for its tree: for the first time, or again.
-    pub fn read_on(&self, partition: Partition) -> Result<Read, CellsError> {
+    /// Reads the next page of a partition's references, to build its tree or to verify it.
+    pub fn read_on(&self, partition: Partition) -> Result<ScanProgress, CellsError> {
         let next = self
             .trees
             .lock(partition)
             .get(&partition)
             .map(|kept| kept.next().to_vec());
-        // Has the system read them from the disk first, so that nobody who waits for the lock waits for the disk.
+        // Loads the page into the cache first, so that no task waits for the disk while it waits for the lock.
         self.from(partition, &next.unwrap_or_default(), READ_REFERENCES)?;
         let mut trees = self.trees.lock(partition);
         let kept = trees.entry(partition).or_default();
         let found = self.from(partition, kept.next(), READ_REFERENCES)?;
         let read = Versioned {
-            value: last_of(&found.value, READ_REFERENCES).map(behind),
+            value: last_of(&found.value, READ_REFERENCES).map(key_after),
             written_at: found.written_at,
         };
-        let add_all = |referred: &mut Referred| found.value.iter().for_each(|reference| referred.add(reference));
-        Ok(kept.take_in(read, Referred::default, add_all, Referred::eq))
+        let add_all = |referred: &mut ReferenceTotals| found.value.iter().for_each(|reference| referred.add(reference));
+        Ok(kept.add_step(read, ReferenceTotals::default, add_all, ReferenceTotals::eq))
     }
 
-    /// What is kept of a partition says nothing any more: some of its references cannot be read.
+    /// Discards the cached totals of a partition, because some of its references cannot be read.
     pub(crate) fn distrust(&self, partition: Partition) {
         self.trees.lock(partition).remove(&partition);
     }
 
-    /// Removes a reference; `mark` takes its place where it was the last.
+    /// Removes a reference. If it was the block's last one, `mark` replaces it.
     pub fn remove(
         &self,
         partition: Partition,
@@ -207,21 +208,21 @@ impl References {
         batch.extend(mark.map(|mark| (mark_key(partition, reference.block), Change::Put(encode(&mark)))));
         let mut trees = self.trees.lock(partition);
         let was_here = self.rows.get(&key)?.value.is_some();
-        let position = self.rows.apply_within(batch, Room::Upkeep)?;
+        let position = self.rows.apply_within(batch, SpaceClass::Upkeep)?;
         if let Some(kept) = trees.get_mut(&partition).filter(|_| was_here) {
             kept.change(&key[PREFIX_BYTES..], position, |referred| referred.remove(reference));
         }
         Ok(position)
     }
 
-    /// What keeps the block's data here.
-    pub fn held(&self, partition: Partition, block: BlockName) -> Result<Versioned<Held>, CellsError> {
+    /// Whether the block is referenced, marked for deletion, or neither.
+    pub fn held(&self, partition: Partition, block: BlockName) -> Result<Versioned<ReferenceState>, CellsError> {
         let references = self.references_to(partition, block, 1)?;
         let mark = self.rows.get(&mark_key(partition, block))?;
         let value = match (references.value.is_empty(), mark.value) {
-            (false, _) => Held::Referenced,
-            (true, Some(mark)) => Held::Marked(decode(&mark)?),
-            (true, None) => Held::Unknown,
+            (false, _) => ReferenceState::Referenced,
+            (true, Some(mark)) => ReferenceState::Marked(decode(&mark)?),
+            (true, None) => ReferenceState::Unknown,
         };
         Ok(Versioned {
             value,
@@ -229,30 +230,30 @@ impl References {
         })
     }
 
-    /// Takes a mark away: the data are gone.
+    /// Removes the mark of a block whose data has been deleted.
     pub(crate) fn unmark(&self, partition: Partition, block: BlockName) -> Result<Position, CellsError> {
         let batch = vec![(mark_key(partition, block), Change::Remove)];
-        Ok(self.rows.apply_within(batch, Room::Upkeep)?)
+        Ok(self.rows.apply_within(batch, SpaceClass::Upkeep)?)
     }
 
-    /// At most `limit` references of this node, from where a walk is.
+    /// A page of at most `limit` references, across all partitions.
     pub fn walk(
         &self,
         from: Option<Bookmark>,
         limit: usize,
-    ) -> Result<Stretch<(Partition, BlockReference)>, CellsError> {
-        self.stretch(BLOCK_REFERENCES, from, limit, |key, value| {
+    ) -> Result<ScanPage<(Partition, BlockReference)>, CellsError> {
+        self.page(BLOCK_REFERENCES, from, limit, |key, value| {
             let partition = partition_of(key)?;
             decode(value).ok().map(|reference| (partition, reference))
         })
     }
 
-    /// At most `limit` marked blocks of this node, from where a walk is.
-    pub(crate) fn walk_marks(&self, from: Option<Bookmark>, limit: usize) -> Result<Stretch<Marked>, CellsError> {
-        self.stretch(BLOCK_MARKS, from, limit, |key, value| {
+    /// A page of at most `limit` marked blocks, across all partitions.
+    pub(crate) fn walk_marks(&self, from: Option<Bookmark>, limit: usize) -> Result<ScanPage<MarkedBlock>, CellsError> {
+        self.page(BLOCK_MARKS, from, limit, |key, value| {
             let name = key.get(PREFIX_BYTES..)?.try_into().ok()?;
             let mark = decode(value).ok()?;
-            Some(Marked {
+            Some(MarkedBlock {
                 partition: partition_of(key)?,
                 block: BlockName(name),
                 mark,
@@ -260,20 +261,20 @@ impl References {
         })
     }
 
-    /// What cannot be read is left alone.
-    fn stretch<T>(
+    /// Skips rows that cannot be decoded.
+    fn page<T>(
         &self,
         table: u8,
         from: Option<Bookmark>,
         limit: usize,
         read: impl Fn(&[u8], &[u8]) -> Option<T>,
-    ) -> Result<Stretch<T>, CellsError> {
+    ) -> Result<ScanPage<T>, CellsError> {
         let start = from.unwrap_or_else(|| Bytes::copy_from_slice(&[table]));
         let end = [table + 1];
         let mut rows = self.rows.scan(&start, &end, limit.saturating_add(1))?.value;
         let next = (rows.len() > limit).then(|| rows.pop()).flatten().map(|(key, _)| key);
         let found = rows.iter().filter_map(|(key, value)| read(key, value)).collect();
-        Ok(Stretch { found, next })
+        Ok(ScanPage { found, next })
     }
 
     fn references_to(
@@ -283,19 +284,19 @@ impl References {
         limit: usize,
     ) -> Result<Versioned<Vec<(Bytes, Bytes)>>, CellsError> {
         let from = physical(BLOCK_REFERENCES, PartitionEpoch::of_blocks(partition), &block.0);
-        let to = successor(&from).expect("a table's letter is below 0xff");
+        let to = successor(&from).expect("a table's tag is below 0xff");
         Ok(self.rows.scan(&from, &to, limit)?)
     }
 }
 
-/// The last of these, if there may be others behind it.
+/// The position of the last reference if the page is full, so that more may follow.
 fn last_of(found: &[BlockReference], limit: usize) -> Option<(BlockName, VersionId)> {
     let last = found.last().filter(|_| found.len() == limit);
     last.map(|last| (last.block, last.version))
 }
 
-/// The place behind a reference: nothing is between a key and the same with a zero behind it.
-fn behind((block, version): (BlockName, VersionId)) -> Vec<u8> {
+/// The smallest key that follows a reference: its own key with a zero byte appended.
+fn key_after((block, version): (BlockName, VersionId)) -> Vec<u8> {
     [&block.0[..], &version.0, &[0]].concat()
 }
 

@@ -1,4 +1,4 @@
-//! How much of something there is: rows, blocks, and the bytes of both.
+//! Amounts of data, in rows, blocks and bytes.
 
 use serde::{Deserialize, Serialize};
 use trellis_spec::layout::LayoutVersion;
@@ -36,7 +36,7 @@ pub struct Count {
 }
 
 impl Amount {
-    /// One row.
+    /// The amount of one row.
     pub fn row(key: &[u8], held: &Accepted<Row>) -> Self {
         let inline_bytes = held.content.live().map_or(0, Row::inline_bytes);
         Amount {
@@ -46,7 +46,7 @@ impl Amount {
         }
     }
 
-    /// One block.
+    /// The amount of one block.
     pub fn block(bytes: u64) -> Self {
         Amount {
             rows: 0,
@@ -55,22 +55,22 @@ impl Amount {
         }
     }
 
-    /// Both.
+    /// The saturating sum of each field.
     pub fn plus(self, other: Self) -> Self {
         self.by(other, u64::saturating_add)
     }
 
-    /// What this is more than the other.
+    /// The saturating difference of each field.
     pub fn beyond(self, other: Self) -> Self {
         self.by(other, u64::saturating_sub)
     }
 
-    /// The greater one of each.
+    /// The maximum of each field.
     pub fn max(self, other: Self) -> Self {
         self.by(other, u64::max)
     }
 
-    /// Whether there is nothing.
+    /// Whether all fields are zero.
     pub fn is_nothing(self) -> bool {
         self == Amount::default()
     }

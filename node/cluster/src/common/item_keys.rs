@@ -1,24 +1,25 @@
 //! The keys of K2V items, and ranges of them.
 //!
-//! An item's key is the bucket's ID, the partition key and the sort key. Each name is [`ended`], so keys sort like their
-//! names, and the key of a bucket or partition key is a prefix of exactly the keys of its items.
+//! An item's key is the bucket's ID, the partition key and the sort key. Each name ends with a
+//! [terminator](terminate_key), so keys sort like their names, and the key of a bucket or partition key is a prefix of
+//! exactly the keys of its items.
 
 use std::cmp::Reverse;
 
 use serde::{Deserialize, Serialize};
 use trellis_s3api::store::items::KeyRange;
-use trellis_spec::row::{Blob, BucketId, Placement, RowKey, ended, split_ended, successor};
+use trellis_spec::row::{Blob, BucketId, Placement, RowKey, split_terminated_key, successor, terminate_key};
 
 const BUCKET_BYTES: usize = size_of::<BucketId>();
 
 /// The common prefix of the items with this partition key.
 pub fn partition_prefix(bucket: BucketId, partition: &str) -> RowKey {
-    [&bucket.0[..], &ended(partition.as_bytes())].concat()
+    [&bucket.0[..], &terminate_key(partition.as_bytes())].concat()
 }
 
 /// The key of an item.
 pub fn item_key(bucket: BucketId, partition: &str, sort: &str) -> RowKey {
-    [partition_prefix(bucket, partition), ended(sort.as_bytes())].concat()
+    [partition_prefix(bucket, partition), terminate_key(sort.as_bytes())].concat()
 }
 
 /// The bucket of an item or a prefix.
@@ -39,14 +40,18 @@ pub fn partition_prefix_of(key: &[u8]) -> &[u8] {
 /// The partition key and the sort key of an item. The sort key of a prefix is empty.
 pub fn names_in(key: &[u8]) -> (String, String) {
     let (partition, rest) = split(key);
-    let sort = split_ended(rest).map(|(sort, _)| sort).unwrap_or_default();
+    let sort = split_terminated_key(rest).map(|(sort, _)| sort).unwrap_or_default();
     let text = |name: RowKey| String::from_utf8_lossy(&name).into_owned();
     (text(partition), text(sort))
 }
 
-/// The name that follows a prefix of this length: the partition key after a bucket, or the sort key after a partition prefix.
+/// The name that follows a prefix of this length: the partition key after a bucket, or the sort key after a partition
+/// prefix.
 pub fn name_after(prefix_bytes: usize, key: &[u8]) -> String {
-    let (name, _) = key.get(prefix_bytes..).and_then(split_ended).unwrap_or_default();
+    let (name, _) = key
+        .get(prefix_bytes..)
+        .and_then(split_terminated_key)
+        .unwrap_or_default();
     String::from_utf8(name).unwrap_or_default()
 }
 
@@ -56,7 +61,9 @@ pub fn placement_of(key: &[u8]) -> Placement {
 }
 
 fn split(key: &[u8]) -> (RowKey, &[u8]) {
-    key.get(BUCKET_BYTES..).and_then(split_ended).unwrap_or_default()
+    key.get(BUCKET_BYTES..)
+        .and_then(split_terminated_key)
+        .unwrap_or_default()
 }
 
 /// The smallest key above all keys with this prefix.
@@ -81,7 +88,7 @@ pub struct ItemRange {
 impl ItemRange {
     /// The keys below `parent` whose next name is in the range.
     pub fn new(parent: RowKey, range: &KeyRange) -> Self {
-        let key = |name: &String| [&parent[..], &ended(name.as_bytes())].concat();
+        let key = |name: &String| [&parent[..], &terminate_key(name.as_bytes())].concat();
         let mut prefix = key(&range.prefix);
         prefix.truncate(prefix.len() - 2);
         let (start, end) = (range.start.as_ref().map(key), range.end.as_ref().map(key));

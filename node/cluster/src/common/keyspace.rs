@@ -1,4 +1,4 @@
-//! Keys of rows and of references to blocks in the row store: table, partition epoch, then their own key.
+//! Physical keys of rows and block references in the row store: the table, the partition epoch, then the logical key.
 
 use bytes::Bytes;
 use trellis_spec::layout::{Admitted, LayoutVersion, Partition};
@@ -7,7 +7,7 @@ use trellis_storage::RowsError;
 
 use crate::wire::DecodeError;
 
-/// Why rows cannot be had.
+/// Why rows cannot be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum CellsError {
     #[error(transparent)]
@@ -19,7 +19,7 @@ pub enum CellsError {
 }
 
 impl CellsError {
-    /// Is it for want of room?
+    /// Whether the cause is a full disk.
     pub fn is_full(&self) -> bool {
         matches!(self, CellsError::Rows(RowsError::Full { .. }))
     }
@@ -32,13 +32,14 @@ impl CellsError {
         )
     }
 
-    /// Is nothing wrong, but that the node stops?
+    /// Whether the only cause is that the node is shutting down.
     pub(crate) fn is_stopping(&self) -> bool {
         matches!(self, CellsError::Rows(error) if error.is_stopping())
     }
 }
 
-/// Where the rows of a partition lie for the time since this node entered it.
+/// A partition, and the layout in which this node last became its replica. It prefixes the physical keys of the
+/// partition's rows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PartitionEpoch {
     pub partition: Partition,
@@ -46,7 +47,7 @@ pub struct PartitionEpoch {
 }
 
 impl PartitionEpoch {
-    /// The epoch that an admitted request is about.
+    /// The epoch that an admitted request addresses.
     pub fn of(admitted: &Admitted) -> Self {
         PartitionEpoch {
             partition: admitted.partition(),
@@ -54,7 +55,8 @@ impl PartitionEpoch {
         }
     }
 
-    /// Where references to blocks lie. They need no epoch: old ones do no harm, and data are identified by their names.
+    /// The fixed epoch of block references. They need no real epoch, because old references are harmless and blocks are
+    /// identified by their hashes.
     pub fn of_blocks(partition: Partition) -> Self {
         PartitionEpoch {
             partition,
@@ -63,7 +65,7 @@ impl PartitionEpoch {
     }
 }
 
-/// Bytes of a physical key before the row's own.
+/// The length of the table and epoch that precede the logical key.
 pub const PREFIX_BYTES: usize = 11;
 
 pub fn physical(table: u8, epoch: PartitionEpoch, key: &[u8]) -> Bytes {
@@ -75,12 +77,12 @@ pub fn physical(table: u8, epoch: PartitionEpoch, key: &[u8]) -> Bytes {
     physical.into()
 }
 
-/// Above everything that begins with this.
+/// The exclusive end of the range of keys with this prefix.
 pub(crate) fn end_of(physical: &[u8]) -> Bytes {
-    successor(physical).expect("a table's letter is below 0xff").into()
+    successor(physical).expect("a table tag is below 0xff").into()
 }
 
-/// The epoch that a physical key is of.
+/// The epoch in a physical key.
 pub fn epoch_of(physical: &[u8]) -> Option<PartitionEpoch> {
     Some(PartitionEpoch {
         partition: Partition(u16::from_be_bytes(physical.get(1..3)?.try_into().ok()?)),
@@ -88,5 +90,5 @@ pub fn epoch_of(physical: &[u8]) -> Option<PartitionEpoch> {
     })
 }
 
-/// The key of the only row that says how far the scrub came.
+/// The key of the row that records the progress of the scrub.
 pub(crate) const SCRUB: &[u8] = &[trellis_env::tags::table::SCRUB];

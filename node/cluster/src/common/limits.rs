@@ -1,117 +1,121 @@
-//! Every limit of the driver, by name and with its unit.
+//! The configurable limits of the cluster layer. Each name includes its unit.
 
 use serde::{Deserialize, Serialize};
 use trellis_s3api::store::multipart::PART_MIN_BYTES;
 use trellis_spec::register::WriteMode;
 use trellis_storage::BLOCK_MAX_BYTES;
 
-/// Limits of one node. All have defaults that suit a few nodes on ordinary links.
+/// The limits of one node. The defaults suit a few nodes on ordinary networks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Limits {
-    /// What an unconditional write does that met something newer: `available` tries again, `strict` never does.
+    /// How an unconditional write handles a newer stamp: `available` retries, and `strict` never does.
     pub unconditional_writes: WriteMode,
-    /// No operation on a row waits longer for replicas.
+    /// The maximum time that an operation on a row waits for replicas.
     pub request_deadline_ms: u64,
-    /// A replica that has not answered after this long is not waited for where its answer is not needed.
+    /// How long to wait for a replica whose reply is useful but not required.
     #[serde(rename = "straggler_timeout_ms", alias = "patience_ms")]
     pub patience_ms: u64,
-    /// A reader that got no block from one replica after this long asks the next one as well.
+    /// How long a block read waits for one replica before it also queries the next.
     pub hedge_ms: u64,
-    /// A lost or refused connection is tried again after this long within one operation.
+    /// The delay before a request is resent after a lost or rejected connection, within one operation.
     #[serde(rename = "resend_delay_ms", alias = "resend_pause_ms")]
     pub resend_pause_ms: u64,
-    /// Replicas that were not needed for an acknowledgement are still sent to for this long.
+    /// How long requests are still delivered to replicas that were not needed for the acknowledgement.
     pub linger_ms: u64,
-    /// The longest pause between two tries of competing conditional writes.
+    /// The maximum backoff between two attempts of competing conditional writes.
     #[serde(rename = "contention_backoff_max_ms", alias = "contention_pause_max_ms")]
     pub contention_pause_max_ms: u64,
-    /// Storing or fetching one block takes at most this long.
+    /// The maximum time to store or fetch one block.
     pub block_deadline_ms: u64,
-    /// Nodes tell each other this often how far they are and what time it is.
+    /// The interval at which nodes exchange their log positions and clock readings.
     #[serde(rename = "status_interval_ms", alias = "greet_interval_ms")]
     pub greet_interval_ms: u64,
-    /// Nodes tell each other this often which layouts they know, and at once when they learn something.
+    /// The interval at which nodes exchange layouts. A node also starts an exchange as soon as it learns something.
     #[serde(alias = "tidings_interval_ms")]
     pub gossip_interval_ms: u64,
-    /// Partitions that are synced at a time.
+    /// The number of partitions that are synced concurrently.
     pub sync_parallelism: usize,
-    /// A sync that was interrupted is begun again after this long.
+    /// The delay before an interrupted sync is retried.
     #[serde(rename = "sync_retry_delay_ms", alias = "sync_pause_ms")]
     pub sync_pause_ms: u64,
-    /// While clients are served, rows and blocks are copied at this rate at most, all syncs of a node together.
+    /// The rate limit for copying rows and blocks under client load, shared by all syncs of a node.
     pub sync_busy_bytes_per_s: u64,
-    /// A node compares what it holds with the other replicas this often, and rows ten times as often, besides when it finds
-    /// something damaged.
+    /// The interval of anti-entropy repair for blocks; rows are compared ten times as often. Detected corruption also
+    /// triggers a repair.
     #[serde(rename = "repair_interval_ms", alias = "repair_pause_ms")]
     pub repair_pause_ms: u64,
-    /// Nodes that could not be reached for this long store nothing in a layout that is applied then.
+    /// A node that has been unreachable for this long stores no data in a newly applied layout.
     pub absent_after_s: u64,
-    /// When every block was read and compared with its name, this long passes before it is done again.
+    /// The delay between the end of a scrub, which verifies the hash of every block, and the start of the next.
     #[serde(rename = "scrub_interval_s", alias = "scrub_pause_s")]
     pub scrub_pause_s: u64,
-    /// Blocks are read for that at this rate while clients are served: faster while not, or when somebody asked for it.
+    /// The read rate of a scrub under client load. A scrub is faster on an idle node, or if an operator requested it.
     pub scrub_bytes_per_s: u64,
-    /// A stamp may be ahead of a replica's clock by this much. Clocks that differ by more cannot coordinate.
+    /// How far a stamp may be ahead of a replica's clock. A node with more clock skew cannot coordinate requests.
     pub clock_skew_max_ms: u64,
-    /// Objects up to this size travel inside their row.
+    /// Objects up to this size are stored inline in their row.
     pub inline_max_bytes: usize,
-    /// Larger ones are cut into blocks of this size.
+    /// The size of the blocks into which larger objects are split.
     pub block_bytes: usize,
-    /// Blocks of one upload that are on their way to replicas at a time.
+    /// The number of blocks of one upload that are sent to replicas concurrently.
     pub upload_window_blocks: usize,
-    /// Blocks of one download that are fetched ahead.
+    /// The number of blocks that one download prefetches.
     pub download_window_blocks: usize,
-    /// Bytes of blocks in memory, all uploads together.
+    /// The memory for blocks in flight, shared by all uploads.
     pub blocks_in_flight_bytes: usize,
-    /// Bytes of blocks fetched ahead, all downloads together; a download beyond it holds one block at a time.
+    /// The memory for prefetched blocks, shared by all downloads. When it is exhausted, a download holds one block at a
+    /// time.
     pub download_ahead_bytes: usize,
-    /// Bytes of messages kept for replicas that were not needed for an acknowledgement.
+    /// The memory for messages to replicas that were not needed for the acknowledgement.
     pub linger_bytes: usize,
-    /// An upload must be finished within this time: after it, nothing that names its blocks is written any more, and
-    /// not before it is over are they given up.
+    /// The maximum duration of an upload. After it, no row that refers to the upload's blocks is written, and only then
+    /// may those blocks be collected.
     #[serde(rename = "upload_timeout_max_s", alias = "upload_valid_s")]
     pub upload_valid_s: u64,
-    /// Multipart uploads to which nothing was written for this long end by themselves; 0: they never do.
+    /// Multipart uploads are aborted after this long without a write; 0 disables this.
     pub upload_idle_s: u64,
-    /// The least time that an upload of known size gets, however small it is.
+    /// The minimum timeout of an upload of known size.
     #[serde(rename = "upload_timeout_min_s", alias = "upload_least_s")]
     pub upload_least_s: u64,
-    /// The slowest rate that an upload of known size is given time for.
+    /// The slowest transfer rate that the timeout of an upload of known size allows for.
     #[serde(rename = "upload_min_rate_kib_s", alias = "upload_slowest_kib_s")]
     pub upload_slowest_kib_s: u64,
-    /// A completion of a multipart upload must be done within this time, or is begun again.
+    /// The time within which the completion of a multipart upload must finish; otherwise it is restarted.
     pub completion_valid_ms: u64,
-    /// Parts of a multipart upload have at least this size, but for the last. S3 says which, and clients rely on it: it is
-    /// in no configuration, and only simulations, whose objects are small, lower it.
+    /// The minimum size of each part of a multipart upload except the last. S3 specifies it and clients rely on it, so
+    /// it is not configurable. Only simulations, whose objects are small, lower it.
     #[serde(skip)]
     pub part_min_bytes: u64,
-    /// Rows that one scan of a replica returns; one more than a page of a listing, so that a full page costs one scan.
+    /// The maximum number of rows in one scan of a replica. The default is one more than a listing page, so that a full
+    /// page needs one scan.
     pub scan_max_rows: usize,
-    /// Bytes that one scan of a replica returns, about.
+    /// The approximate maximum size of one scan of a replica.
     pub scan_max_bytes: usize,
-    /// A listing that finds nothing to return looks on for at most this long.
+    /// How long a listing keeps scanning while it finds nothing to return.
     pub scan_deadline_ms: u64,
-    /// Buckets and access keys are remembered for this long. What was written is never judged by a remembered bucket.
+    /// How long buckets and access keys are cached. The outcome of a write never depends on a cached bucket.
     #[serde(rename = "metadata_cache_ttl_ms", alias = "control_cache_ms")]
     pub control_cache_ms: u64,
-    /// A bucket whose deletion was not completed within this time is opened again by the next request that finds it so.
+    /// If a bucket's deletion has not finished within this time, the next request that encounters it reopens the
+    /// bucket.
     pub deletion_abandoned_ms: u64,
-    /// The collector of blocks rests for this long between two rounds.
+    /// The delay between two rounds of block garbage collection.
     #[serde(rename = "gc_interval_ms", alias = "collect_pause_ms")]
     pub collect_pause_ms: u64,
-    /// The data of a block are deleted when nothing referred to it for this long: a download that takes longer than that
-    /// after its object was deleted ends with an error.
+    /// How long a block's data is kept after its last reference is gone. A download that lasts longer than this after
+    /// its object was deleted fails.
     #[serde(rename = "gc_grace_ms", alias = "collect_grace_ms")]
     pub collect_grace_ms: u64,
-    /// The same while new data is refused for want of room: writes are waited for then, and most downloads take less.
+    /// The grace period while new data is rejected for lack of space. It is shorter because writes are waiting, and
+    /// most downloads finish within it.
     #[serde(rename = "gc_grace_full_ms", alias = "collect_grace_full_ms")]
     pub collect_grace_full_ms: u64,
-    /// Rows that the collector asks about, and blocks that it deletes, per second while clients are served: more while not,
-    /// or where more dies than it collects.
+    /// The rate limit for garbage collection under client load, in row lookups and block deletions. Collection is
+    /// faster on an idle node, and when it falls behind.
     #[serde(rename = "gc_steps_per_s", alias = "collect_steps_per_s")]
     pub collect_steps_per_s: u64,
-    /// What is left of a deleted object is forgotten when it is older than this.
+    /// The age at which tombstones are purged.
     pub tombstone_age_s: u64,
     /// The interval between two checks of how evenly the shards of each bucket are spread.
     pub shard_interval_ms: u64,
@@ -169,22 +173,22 @@ impl Default for Limits {
     }
 }
 
-/// Limits that contradict each other or what links and disks accept.
+/// A limit that contradicts another one, or exceeds what connections and disks support.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{name} = {value} is out of range: it must be between {least} and {most}")]
 pub struct LimitError {
-    /// The limit.
+    /// The name of the limit.
     pub name: &'static str,
     /// Its value.
     pub value: usize,
-    /// The least it may be.
+    /// The minimum allowed value.
     pub least: usize,
-    /// The most it may be.
+    /// The maximum allowed value.
     pub most: usize,
 }
 
 impl Limits {
-    /// Refuses limits under which a node could not work.
+    /// Rejects limits with which a node could not work.
     pub fn check(&self) -> Result<(), LimitError> {
         let within = |name, value, least, most| match value {
             value if (least..=most).contains(&value) => Ok(()),
@@ -208,7 +212,7 @@ impl Limits {
         within(
             "tombstone_age_s",
             self.tombstone_age(),
-            self.tombstone_age_least(),
+            self.tombstone_age_min(),
             TOMBSTONE_AGE_MAX_S,
         )?;
         within("scan_max_rows", self.scan_max_rows, 1, 100_000)?;
@@ -218,11 +222,11 @@ impl Limits {
 
 /// A year.
 const TOMBSTONE_AGE_MAX_S: usize = 365 * 24 * 3600;
-/// By how much tombstones must outlive the difference of clocks.
+/// The minimum tombstone age, as a multiple of the maximum clock skew.
 const TOMBSTONE_AGE_SKEWS: u64 = 6;
 
 impl Limits {
-    /// How old tombstones become.
+    /// The age at which tombstones are purged, in microseconds.
     pub(crate) fn tombstone_age_us(&self) -> u64 {
         self.tombstone_age_s.saturating_mul(1_000_000)
     }
@@ -231,12 +235,13 @@ impl Limits {
         usize::try_from(self.tombstone_age_s).unwrap_or(usize::MAX)
     }
 
-    /// Clocks that differ must not meet floors with what they write: that would cost every such write a round trip.
-    fn tombstone_age_least(&self) -> usize {
-        let least_s = self
+    /// The minimum tombstone age in seconds. Stamps from a slow clock must stay above the purge watermarks, or each
+    /// such write would need another round trip.
+    fn tombstone_age_min(&self) -> usize {
+        let min_s = self
             .clock_skew_max_ms
             .saturating_mul(TOMBSTONE_AGE_SKEWS)
             .div_ceil(1000);
-        usize::try_from(least_s).unwrap_or(usize::MAX)
+        usize::try_from(min_s).unwrap_or(usize::MAX)
     }
 }

@@ -1,10 +1,10 @@
-//! Keys, locks, amounts and limits that the other folders of `cluster` share.
+//! Keys, locks, amounts and limits that the other modules of this crate share.
 
 pub mod amount;
 pub mod item_keys;
-pub mod kept;
+pub(crate) mod key_locks;
 pub mod keyspace;
 pub mod limits;
+pub mod recorded;
 pub mod row_names;
-pub(crate) mod turns;
-pub mod watched;
+pub mod running_total;

@@ -6,7 +6,8 @@ use trellis_spec::version::{RowId, VersionId};
 
 use super::item_keys::{bucket_in, names_in};
 
-/// Describes the register with this key; `None` is a row of another table. `bucket_name` is the name of its bucket, if known.
+/// Describes the register with this key; `None` is a row of another table. `bucket_name` is the name of its bucket, if
+/// known.
 pub fn describe(key: Option<&[u8]>, bucket_name: Option<&str>) -> String {
     let Some((key, (table, rest))) = key.and_then(|key| Some((key, key.split_first()?))) else {
         return "an internal record (layout, block reference or event)".to_owned();

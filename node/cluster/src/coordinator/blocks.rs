@@ -1,7 +1,7 @@
-//! Blocks at their replicas.
+//! Stores blocks on their replicas, and fetches them.
 //!
-//! A block is sent with its reference in one message to all replicas; a majority that has both on disk is the proof,
-//! [`Stored`], without which no row names the block.
+//! A block and its reference are sent to every replica in one message. Once a majority has persisted both, the
+//! coordinator holds a [`Stored`] proof, without which no row can refer to the block.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -12,15 +12,15 @@ use tokio::sync::OwnedSemaphorePermit;
 use trellis_env::seeded::{NodeFlaw, lacks};
 use trellis_env::{Boxed, boxed};
 use trellis_link::Lane;
-use trellis_spec::block::{Kept, Stored};
-use trellis_spec::peer::{Answer, Call};
+use trellis_spec::block::{StoreReply, Stored};
+use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::{NodeId, ReplicaSets, Verdict};
 use trellis_spec::row::{Block, BlockReference, Placement};
 use trellis_storage::{Block as NamedBlock, CachedBlock, StorageFault, Urgency};
 
 use super::Coordinator;
-use super::quorum::misses::{Owed, took};
-use super::quorum::watched::{self, WatchedPlacing};
+use super::quorum::misses::{PendingAcks, ack_of};
+use super::quorum::recorded::{self, RecordedPlacing};
 use super::routing::place::Place;
 use crate::inventory::misses::Miss;
 use crate::replica::Payload;
@@ -28,19 +28,19 @@ use crate::replica::Payload;
 /// Why a block could not be stored or fetched.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BlockError {
-    /// Too few replicas answered in time.
+    /// Too few replicas responded in time.
     #[error("too few replicas of a block responded in time")]
     Unreached,
     /// Too many disks are full.
     #[error("too many disks are full")]
     Full,
-    /// Too many blocks are on their way already.
+    /// Too many blocks are already in flight.
     #[error("too many block transfers are in progress")]
     Busy,
-    /// No replica has the block, or has it undamaged.
+    /// No replica has an intact copy of the block.
     #[error("a block is missing on every replica")]
     Missing,
-    /// The data is not there, and none was sent.
+    /// The request carried no data, and too few replicas have the block.
     #[error("cannot reference a block because too few replicas have its data")]
     NeedData,
 }
@@ -67,41 +67,41 @@ enum Verifier {
     Both,
 }
 
-type Voted = (NodeId, (Answer, Bytes));
+type NodeReply = (NodeId, (CallReply, Bytes));
 
 impl Coordinator {
-    /// Room for one more block in memory.
-    pub async fn block_room(&self, bytes: usize) -> Result<OwnedSemaphorePermit, BlockError> {
+    /// Reserves memory for one more block.
+    pub async fn reserve_block_memory(&self, bytes: usize) -> Result<OwnedSemaphorePermit, BlockError> {
         let total = self.limits.blocks_in_flight_bytes >> 10;
         let wanted = u32::try_from((bytes >> 10).clamp(1, total.max(1))).unwrap_or(u32::MAX);
         let limit = Duration::from_millis(self.limits.block_deadline_ms);
-        let room = self
+        let permit = self
             .env
             .timeout(limit, self.upload_memory.clone().acquire_many_owned(wanted))
             .await;
-        Ok(room
+        Ok(permit
             .map_err(|_| BlockError::Busy)?
             .expect("the semaphore is never closed"))
     }
 
-    /// Whether all room for blocks is taken, or promised to those who wait.
+    /// Whether all memory for blocks is in use, or reserved for waiting uploads.
     pub fn is_block_memory_full(&self) -> bool {
         self.upload_memory.available_permits() == 0
     }
 
-    /// Names data away from the network's threads, so that they can be stored.
-    pub async fn name_block(&self, data: Bytes, urgency: Urgency) -> Result<NamedBlock, BlockError> {
-        let named = self.replica.name_block(data, urgency).await;
+    /// Hashes data off the network threads, so that it can be stored as a block.
+    pub async fn hash_block(&self, data: Bytes, urgency: Urgency) -> Result<NamedBlock, BlockError> {
+        let named = self.replica.hash_block(data, urgency).await;
         named.map_err(|_| BlockError::Unreached)
     }
 
-    /// Stores a block and its reference on a majority. `room` is kept until then.
+    /// Stores a block and its reference on a majority, and then releases the memory permit.
     #[boxed]
     pub async fn store_block(
         &self,
         reference: BlockReference,
         block: NamedBlock,
-        room: OwnedSemaphorePermit,
+        permit: OwnedSemaphorePermit,
     ) -> Result<Stored, BlockFailure> {
         self.note_operation();
         let length = u32::try_from(block.data().len()).expect("blocks are at most a few MiB");
@@ -112,11 +112,11 @@ impl Coordinator {
         let reached = self
             .reach_majority(Call::StoreBlock(reference), stored, Some(block))
             .await;
-        drop(room);
+        drop(permit);
         reached
     }
 
-    /// Refers to a block that is stored already.
+    /// Adds a reference to a block that is already stored.
     #[boxed]
     pub async fn refer_block(&self, reference: BlockReference, length: u32) -> Result<Stored, BlockError> {
         let block = Block {
@@ -141,41 +141,41 @@ impl Coordinator {
             place.sets = ReplicaSets::new(vec![nearest.into_iter().take(1).collect()]);
         }
         loop {
-            let mut collected = Collected {
+            let mut collected = BlockReplies {
                 calls: self.send_block(&place, &call, named.as_ref()),
-                placing: watched::placing(self.replica.recorder(), block, &place),
+                placing: recorded::placing(self.replica.recorder(), block, &place),
                 full: false,
                 cause: None,
-                said: Vec::new(),
+                acks: Vec::new(),
             };
             let reached = tokio::select! {
                 biased;
                 reached = collected.majority(|| self.moved(&place)) => reached,
-                () = &mut deadline => Reached::Failed(BlockError::Unreached),
+                () = &mut deadline => PlacingResult::Failed(BlockError::Unreached),
             };
             let cause = collected.cause;
-            let mut owed = matches!(reached, Reached::Stored(_)).then(|| {
-                let mut owed = Owed::new(&self.calls, &place);
+            let mut pending_acks = matches!(reached, PlacingResult::Stored(_)).then(|| {
+                let mut pending_acks = PendingAcks::new(&self.calls, &place);
                 collected
-                    .said
+                    .acks
                     .into_iter()
-                    .for_each(|(node, took)| owed.hear(node, took));
-                owed
+                    .for_each(|(node, ack)| pending_acks.record(node, ack));
+                pending_acks
             });
             self.linger(
                 collected.calls,
                 block.length as usize,
-                move |(node, (answer, _)): Voted| {
-                    if let Some(owed) = &mut owed {
-                        owed.hear(node, took(&answer));
+                move |(node, (reply, _)): NodeReply| {
+                    if let Some(pending_acks) = &mut pending_acks {
+                        pending_acks.record(node, ack_of(&reply));
                     }
                 },
             );
             match reached {
-                Reached::Stored(stored) => return Ok(stored),
-                Reached::Failed(error) => return Err(BlockFailure { error, cause }),
-                // All answers are given under one view.
-                Reached::Moved(moved) => place = moved,
+                PlacingResult::Stored(stored) => return Ok(stored),
+                PlacingResult::Failed(error) => return Err(BlockFailure { error, cause }),
+                // A quorum must consist of replies under one view, so start over.
+                PlacingResult::Moved(moved) => place = moved,
             }
         }
     }
@@ -185,34 +185,35 @@ impl Coordinator {
         place: &Place,
         call: &Call,
         named: Option<&NamedBlock>,
-    ) -> FuturesUnordered<Boxed<'static, Voted>> {
-        let calls: FuturesUnordered<Boxed<'static, Voted>> = FuturesUnordered::new();
+    ) -> FuturesUnordered<Boxed<'static, NodeReply>> {
+        let calls: FuturesUnordered<Boxed<'static, NodeReply>> = FuturesUnordered::new();
         for node in self.nearest_first(place.sets.members()) {
             let envelope = place.envelope(call.clone());
             let payload = named.cloned().map_or(Payload::Nothing, Payload::Named);
-            let answered = self.call(node, Lane::Bulk, envelope, payload);
-            calls.push(Box::pin(async move { (node, answered.await) }));
+            let received = self.call(node, Lane::Bulk, envelope, payload);
+            calls.push(Box::pin(async move { (node, received.await) }));
         }
         calls
     }
 
-    /// The block, if this node has what lies in `within` in memory. Its name says what is in it, so it does not matter whether the
-    /// node is a replica of it.
+    /// The block, if this node has the range `within` in memory. Blocks are addressed by their hash, so the node need
+    /// not be one of its replicas.
     pub fn cached_block(&self, block: Block, within: &Range<u32>) -> Option<CachedBlock> {
         self.note_operation();
         let within = within.start as usize..within.end as usize;
-        let keeper = self.replica.keeper();
-        keeper.cached(block.name, block.length as usize, &within)
+        let block_store = self.replica.block_store();
+        block_store.cached(block.name, block.length as usize, &within)
     }
 
-    /// The part of a block's data that lies in `within`, from the nearest replica that has it; a slow one is overtaken by the
-    /// next.
+    /// Fetches the range `within` of a block from the nearest replica that has it, and hedges to the next replica if
+    /// that one is slow.
     #[boxed]
     pub async fn fetch_within(&self, block: Block, within: Range<u32>) -> Result<Bytes, BlockFailure> {
         self.fetch_in_time(block, &within, Verifier::Replica).await
     }
 
-    /// The same from a replica whose whole block matches its hash. A replica that finds its own block altered repairs it.
+    /// Like [`Self::fetch_within`], but verifies the hash of the whole block. A replica that finds its own copy altered
+    /// repairs it.
     #[boxed]
     pub async fn fetch_verified(&self, block: Block, within: Range<u32>) -> Result<Bytes, BlockFailure> {
         self.fetch_in_time(block, &within, Verifier::Both).await
@@ -221,7 +222,10 @@ impl Coordinator {
     async fn fetch_in_time(&self, block: Block, within: &Range<u32>, by: Verifier) -> Result<Bytes, BlockFailure> {
         self.note_operation();
         let limit = Duration::from_millis(self.limits.block_deadline_ms);
-        let fetched = self.env.timeout(limit, self.fetch_wherever(block, within, by)).await;
+        let fetched = self
+            .env
+            .timeout(limit, self.fetch_following_view(block, within, by))
+            .await;
         fetched.unwrap_or(Err(BlockError::Unreached.into()))
     }
 
@@ -234,7 +238,7 @@ impl Coordinator {
         );
         match self
             .env
-            .timeout(limit, self.fetch_wherever(block, &start, Verifier::Replica))
+            .timeout(limit, self.fetch_following_view(block, &start, Verifier::Replica))
             .await
         {
             Ok(Err(failure)) if failure.error == BlockError::Missing => Ok(false),
@@ -243,8 +247,13 @@ impl Coordinator {
         }
     }
 
-    /// Who had the block may have dropped it with its partition: then it is where the newer view says.
-    async fn fetch_wherever(&self, block: Block, within: &Range<u32>, by: Verifier) -> Result<Bytes, BlockFailure> {
+    /// Retries under a newer view, because a replica may have dropped the block together with its partition.
+    async fn fetch_following_view(
+        &self,
+        block: Block,
+        within: &Range<u32>,
+        by: Verifier,
+    ) -> Result<Bytes, BlockFailure> {
         let mut place = self.place(&Placement::Block(block.name));
         loop {
             match (self.hedge(&place, block, within, by).await, self.moved(&place)) {
@@ -256,28 +265,29 @@ impl Coordinator {
         }
     }
 
-    /// How long the nearest replica may take: longer on a long link, so that not every block is fetched twice; and
-    /// longer on this node itself, which is late because it has too much to do, and would have more.
+    /// How long to wait for the nearest replica before hedging. The delay grows with latency, so that not every block
+    /// is fetched twice. It is also longer for this node, which is slow only when overloaded, and would get more work
+    /// from a hedge.
     fn hedge_after(&self, nodes: &[NodeId]) -> Duration {
-        const PATIENCE_WITH_MYSELF: u32 = 8;
+        const LOCAL_HEDGE_FACTOR: u32 = 8;
         let hedge = Duration::from_millis(self.limits.hedge_ms);
         match nodes.first() {
-            Some(nearest) if *nearest == self.me() => hedge * PATIENCE_WITH_MYSELF,
+            Some(nearest) if *nearest == self.me() => hedge * LOCAL_HEDGE_FACTOR,
             Some(nearest) => hedge.max(self.round_trip_to(*nearest).unwrap_or_default() * 3),
             None => hedge,
         }
     }
 
-    /// The replicas of a block, those first that should have it: who is still copying it would cost a reader some time.
-    fn likeliest_first(&self, place: &Place) -> Vec<NodeId> {
+    /// The replicas of a block, synced ones first. Querying a replica that is still syncing would delay the reader.
+    fn synced_first(&self, place: &Place) -> Vec<NodeId> {
         let mut nodes = self.nearest_first(place.sets.members());
         let known = self.layouts().now();
         let oldest = known.peer.knowledge.layout(place.view.lo);
-        let has_all = |node: NodeId| {
+        let is_synced = |node: NodeId| {
             let held = oldest.is_some_and(|oldest| oldest.holds(node, place.partition));
             held && known.synced(place.partition, node) >= place.view.lo
         };
-        nodes.sort_by_key(|node| !has_all(*node));
+        nodes.sort_by_key(|node| !is_synced(*node));
         nodes
     }
 
@@ -288,16 +298,16 @@ impl Coordinator {
         within: &Range<u32>,
         by: Verifier,
     ) -> Result<Bytes, BlockFailure> {
-        let nodes = self.likeliest_first(place);
+        let nodes = self.synced_first(place);
         let hedge_after = self.hedge_after(&nodes);
         let mut waiting = nodes.into_iter();
         let mut calls = FuturesUnordered::new();
-        // Who cannot tell now may have it.
+        // A replica that fails may still have the block, so its reply changes this to `Unreached`.
         let mut failure = BlockFailure::from(BlockError::Missing);
         loop {
             let next = waiting.next();
             if let Some(node) = next {
-                let call = match by == Verifier::Replica && self.calls.reads_within_blocks(node) {
+                let call = match by == Verifier::Replica && self.calls.supports_fetch_within(node) {
                     true => Call::FetchWithin {
                         block: block.name,
                         from: within.start,
@@ -314,19 +324,19 @@ impl Coordinator {
             };
             tokio::select! {
                 biased;
-                answered = calls.next() => match answered {
-                    Some((Answer::Block, data)) if by == Verifier::Both => {
-                        let named = Box::pin(self.name_block(data, Urgency::Now)).await?;
+                received = calls.next() => match received {
+                    Some((CallReply::Block, data)) if by == Verifier::Both => {
+                        let named = Box::pin(self.hash_block(data, Urgency::Now)).await?;
                         if named.name() == block.name && named.data().len() == block.length as usize {
                             return Ok(named.data().slice(within.start as usize..within.end as usize));
                         }
                     }
-                    Some((Answer::Block, data)) if data.len() == within.len() => return Ok(data),
-                    // An older node sends all of it.
-                    Some((Answer::Block, data)) if data.len() == block.length as usize => {
+                    Some((CallReply::Block, data)) if data.len() == within.len() => return Ok(data),
+                    // An older node sends the whole block.
+                    Some((CallReply::Block, data)) if data.len() == block.length as usize => {
                         return Ok(data.slice(within.start as usize..within.end as usize));
                     }
-                    Some((Answer::NoBlock | Answer::Block, _)) => {}
+                    Some((CallReply::NoBlock | CallReply::Block, _)) => {}
                     Some((_, body)) => {
                         failure.error = BlockError::Unreached;
                         failure.cause = failure.cause.or(StorageFault::decode(&body));
@@ -339,61 +349,61 @@ impl Coordinator {
     }
 }
 
-/// The answers of a block's replicas so far.
-struct Collected<'a> {
-    placing: WatchedPlacing<'a>,
-    /// Has a disk no room?
+/// The replies of a block's replicas so far.
+struct BlockReplies<'a> {
+    placing: RecordedPlacing<'a>,
+    /// Whether a replica reported a full disk.
     full: bool,
     /// The first storage fault that a replica reported.
     cause: Option<StorageFault>,
-    /// Who took it, of those who answered.
-    said: Vec<(NodeId, Result<(), Miss>)>,
-    calls: FuturesUnordered<Boxed<'static, Voted>>,
+    /// For each replica that has replied, whether it stored the block.
+    acks: Vec<(NodeId, Result<(), Miss>)>,
+    calls: FuturesUnordered<Boxed<'static, NodeReply>>,
 }
 
 /// The result of sending a block under one view.
-enum Reached {
+enum PlacingResult {
     Stored(Stored),
     Failed(BlockError),
     Moved(Place),
 }
 
-impl Collected<'_> {
-    async fn majority(&mut self, moved: impl Fn() -> Option<Place>) -> Reached {
-        while let Some((from, (answer, body))) = self.calls.next().await {
+impl BlockReplies<'_> {
+    async fn majority(&mut self, moved: impl Fn() -> Option<Place>) -> PlacingResult {
+        while let Some((from, (reply, body))) = self.calls.next().await {
             self.cause = self.cause.or(StorageFault::decode(&body));
-            self.full |= answer == Answer::Full;
-            self.said.push((from, took(&answer)));
-            let kept = match answer {
-                Answer::Stored => Kept::Both,
-                Answer::NeedData => Kept::NeedData,
-                Answer::Refused(_) => match moved() {
-                    Some(moved) => return Reached::Moved(moved),
-                    None => Kept::Neither,
+            self.full |= reply == CallReply::Full;
+            self.acks.push((from, ack_of(&reply)));
+            let store_reply = match reply {
+                CallReply::Stored => StoreReply::Both,
+                CallReply::NeedData => StoreReply::NeedData,
+                CallReply::Refused(_) => match moved() {
+                    Some(moved) => return PlacingResult::Moved(moved),
+                    None => StoreReply::Neither,
                 },
-                Answer::Row { .. }
-                | Answer::Scanned(_)
-                | Answer::Summaries(_)
-                | Answer::Deleted(_)
-                | Answer::Block
-                | Answer::NoBlock => Kept::Neither,
-                Answer::Key { .. } | Answer::Current(_) | Answer::Versions { .. } => Kept::Neither,
-                Answer::Searched(_) | Answer::CurrentHeads(_) => Kept::Neither,
-                Answer::Pulled(_) | Answer::References { .. } | Answer::Items { .. } => Kept::Neither,
-                Answer::Digest { .. } | Answer::Leaves(_) => Kept::Neither,
-                Answer::Reported(_) | Answer::Forgotten(_) => Kept::Neither,
-                Answer::Resharded { .. } | Answer::Move(_) | Answer::Local(_) => Kept::Neither,
-                Answer::Full | Answer::Failed => Kept::Neither,
+                CallReply::Row { .. }
+                | CallReply::Scanned(_)
+                | CallReply::Summaries(_)
+                | CallReply::Deleted(_)
+                | CallReply::Block
+                | CallReply::NoBlock => StoreReply::Neither,
+                CallReply::Key { .. } | CallReply::Current(_) | CallReply::Versions { .. } => StoreReply::Neither,
+                CallReply::Searched(_) | CallReply::CurrentHeads(_) => StoreReply::Neither,
+                CallReply::Pulled(_) | CallReply::References { .. } | CallReply::Items { .. } => StoreReply::Neither,
+                CallReply::Digest { .. } | CallReply::Leaves(_) => StoreReply::Neither,
+                CallReply::Reported(_) | CallReply::Forgotten(_) => StoreReply::Neither,
+                CallReply::Resharded { .. } | CallReply::Move(_) | CallReply::Local(_) => StoreReply::Neither,
+                CallReply::Full | CallReply::Failed => StoreReply::Neither,
             };
-            let placed = self.placing.on((from, kept));
+            let placed = self.placing.on((from, store_reply));
             if let Some(stored) = self.placing.stored() {
-                return Reached::Stored(stored);
+                return PlacingResult::Stored(stored);
             }
             if placed.verdict == Verdict::Impossible {
-                return Reached::Failed(self.failure());
+                return PlacingResult::Failed(self.failure());
             }
         }
-        Reached::Failed(BlockError::Unreached)
+        PlacingResult::Failed(BlockError::Unreached)
     }
 
     fn failure(&self) -> BlockError {

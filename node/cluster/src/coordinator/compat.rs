@@ -12,10 +12,10 @@ use trellis_spec::row::RowKey;
 
 use super::Coordinator;
 use crate::health::{absence, census, format, lost, redundancy, workers};
-use crate::transition::{elect, remains};
+use crate::transition::{elect, surviving_rows};
 use crate::{
-    Absence, Count, ElectError, Elected, LostObjects, Redundancy, Remains, Repairs, Unready, WorkerReport, comparison,
-    gossip,
+    Absence, Count, ElectError, ElectionResult, LostObjects, Redundancy, RepairState, SurvivingRows, UnreadyNode,
+    WorkerReport, comparison, gossip,
 };
 
 impl Coordinator {
@@ -45,7 +45,7 @@ impl Coordinator {
     }
 
     /// The repair state of this node's replicas.
-    pub fn repairs(&self) -> &Repairs {
+    pub fn repairs(&self) -> &RepairState {
         self.replica.repairs()
     }
 
@@ -65,12 +65,12 @@ impl Coordinator {
     }
 
     /// The members that cannot read rows of this format or do not respond.
-    pub fn who_cannot_read(&self, format: u32) -> impl Future<Output = Vec<Unready>> {
+    pub fn who_cannot_read(&self, format: u32) -> impl Future<Output = Vec<UnreadyNode>> {
         format::nodes_unready_for_format(self, format)
     }
 
     /// The members of `next` that cannot read the formats that the cluster already stores.
-    pub fn who_is_too_old_for(&self, next: &Layout) -> impl Future<Output = Vec<Unready>> {
+    pub fn who_is_too_old_for(&self, next: &Layout) -> impl Future<Output = Vec<UnreadyNode>> {
         format::nodes_too_old_for_layout(self, next)
     }
 
@@ -80,18 +80,18 @@ impl Coordinator {
     }
 
     /// Proposes `next` to the nodes of the newest layout.
-    pub fn elect(&self, next: Layout) -> impl Future<Output = Result<Elected, ElectError>> {
+    pub fn elect(&self, next: Layout) -> impl Future<Output = Result<ElectionResult, ElectError>> {
         elect::elect(self, next)
     }
 
     /// Makes `next` the next layout, without the nodes that it declares lost.
-    pub fn force(&self, next: &Layout) -> impl Future<Output = Result<Elected, ElectError>> {
+    pub fn force(&self, next: &Layout) -> impl Future<Output = Result<ElectionResult, ElectError>> {
         elect::force(self, next)
     }
 
     /// The nodes that may hold rows of a partition under its active layouts.
     pub fn holders(&self, partition: Partition) -> Vec<NodeId> {
-        remains::holders(self, partition)
+        surviving_rows::holders(self, partition)
     }
 
     /// Reads one page of a key range from `nodes`, without a quorum. Returns `None` if none of them replies.
@@ -101,7 +101,7 @@ impl Coordinator {
         nodes: &[NodeId],
         from: &RowKey,
         to: &RowKey,
-    ) -> impl Future<Output = Option<Remains>> {
-        remains::scan_remains(self, partition, nodes, from, to)
+    ) -> impl Future<Output = Option<SurvivingRows>> {
+        surviving_rows::scan_remains(self, partition, nodes, from, to)
     }
 }

@@ -6,13 +6,13 @@ use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_link::Lane;
 use trellis_spec::date::{Trust, deadline_extension_us};
-use trellis_spec::peer::{Answer, Call};
+use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::{Verdict, Vote};
 use trellis_spec::register::{Fetch, Purpose, Reply, Request, WriteMode};
 use trellis_spec::row::Address;
 use trellis_spec::stamp::{Issuer, Stamp};
 
-use super::quorum::poll::Told;
+use super::quorum::poll::Replies;
 use super::rows::operations::ClusterError;
 use super::{Coordinator, new_incarnation};
 use crate::inventory::workers::Worker;
@@ -33,7 +33,7 @@ impl Coordinator {
         self.replica.dates().creation_us
     }
 
-    /// The latest time of a stamp that a right clock may have issued.
+    /// The latest time of a stamp that a correct clock may have issued.
     pub fn latest_us(&self) -> u64 {
         self.creation_us().saturating_add(self.lead_max_us())
     }
@@ -43,16 +43,17 @@ impl Coordinator {
         self.limits.clock_skew_max_ms.saturating_mul(1000) / 2
     }
 
-    /// Whether a time is later than any deadline that a right clock can have set.
+    /// Whether a time is later than any deadline that a correct clock can have set.
     pub fn is_far_ahead(&self, time_us: u64) -> bool {
         let valid_us = self.limits.upload_valid_s.saturating_mul(1_000_000);
         time_us.saturating_sub(self.latest_us()) > valid_us.saturating_add(self.lead_max_us().saturating_mul(4))
     }
 
-    /// A stamp that was never issued, above `above`, and where clocks agree above everything that was accepted here.
+    /// Issues a unique stamp above `above`. If clocks agree, it is also above every stamp that this node has accepted.
     ///
-    /// An issuer that is further ahead than replicas accept is replaced by a new incarnation, as in a restart. Otherwise, one row
-    /// with a ballot from the future, or a clock that was corrected, would keep this node from writing all other rows.
+    /// An issuer that is further ahead than replicas accept is replaced by a new incarnation, as in a restart.
+    /// Otherwise, one row with a ballot from the future, or a clock that was corrected, would keep this node from
+    /// writing all other rows.
     pub fn stamp(&self, above: Stamp) -> Stamp {
         let (now_us, lead_us) = (self.replica.dates().stamp_us, self.lead_max_us());
         let latest_us = now_us.saturating_add(lead_us);
@@ -64,8 +65,8 @@ impl Coordinator {
         issuer.issue(now_us.max(self.replica.greatest_us().min(latest_us)), above)
     }
 
-    /// The first stamp of an unconditional write. A strict write gets no second stamp, so once this node has seen a ballot from
-    /// the future, it queries the row and starts above its ballot.
+    /// The first stamp of an unconditional write. A strict write gets no second stamp, so once this node has seen a
+    /// ballot from the future, it queries the row and starts above its ballot.
     pub(super) async fn first_stamp(&self, row: &Address) -> Stamp {
         let is_strict = self.limits.unconditional_writes == WriteMode::Strict;
         if !is_strict || !self.future_seen.was_within(PROBE_PERIOD, self.env.clock.monotonic()) {
@@ -123,8 +124,9 @@ impl Coordinator {
         self.replica.repairs().workers.unpause(worker);
     }
 
-    /// How much later than usual the deadline for writing this row must be. It is zero unless the row has a ballot from the
-    /// future. The other replicas are queried only if this node has seen such a ballot, so most writes need no round trip.
+    /// How much later than usual the deadline for writing this row must be. It is zero unless the row has a ballot from
+    /// the future. The other replicas are queried only if this node has seen such a ballot, so most writes need no
+    /// round trip.
     pub async fn deadline_extension_us(&self, row: &Address) -> u64 {
         let local_us = deadline_extension_us::<NodeRules>(self.latest_us(), self.local_bound(row).time);
         match local_us > 0 || self.future_seen.was_within(PROBE_PERIOD, self.env.clock.monotonic()) {
@@ -143,8 +145,8 @@ impl Coordinator {
         cell.promised.max(cell.reports(floor.unwrap_or_default()))
     }
 
-    /// Like [`Self::deadline_extension_us`], but always queries a quorum. A request to prepare the zero ballot changes nothing,
-    /// and its rejection reports the promise and the purge watermark, which a read omits.
+    /// Like [`Self::deadline_extension_us`], but always queries a quorum. A request to prepare the zero ballot changes
+    /// nothing, and its rejection reports the promise and the purge watermark, which a read omits.
     #[boxed]
     pub async fn probe_extension_us<'a>(&'a self, row: &'a Address) -> u64 {
         let place = self.place_at(row);
@@ -156,14 +158,16 @@ impl Coordinator {
                 purpose: Purpose::Settle,
             },
         };
-        let bound = |answer: Answer| {
-            let Answer::Row { reply, .. } = answer else { return None };
+        let bound = |call_reply: CallReply| {
+            let CallReply::Row { reply, .. } = call_reply else {
+                return None;
+            };
             self.observe(&reply);
             let Reply::Nack { seen } = reply else { return Some(0) };
             Some(seen.time)
         };
-        let is_quorum = |told: &Told<u64>| {
-            let vote = |node| told.get(&node).map_or(Vote::Open, |_| Vote::Yes);
+        let is_quorum = |replies: &Replies<u64>| {
+            let vote = |node| replies.get(&node).map_or(Vote::Open, |_| Vote::Yes);
             place.sets.verdict(vote) == Verdict::Reached
         };
         let calls = place.sets.members().into_iter().map(|node| (node, probe()));

@@ -1,7 +1,8 @@
-//! The coordinator: runs attempts against the replicas of a row.
+//! The coordinator: runs quorum operations against the replicas of rows, blocks and K2V items.
 //!
-//! What an attempt asks for is sent to all replicas at once; what they answer is told to the attempt; it says when it
-//! is done. The driver adds what attempts cannot know: deadlines, pauses, fresh stamps, which replica is near.
+//! An attempt is a state machine from `trellis-spec`. The coordinator broadcasts its requests and feeds it the replies
+//! until it is done. It supplies what a pure state machine cannot: deadlines, backoff, fresh stamps and the choice of
+//! the nearest replica. A quorum counts only replies that were given under one view.
 
 pub mod blocks;
 mod compat;
@@ -27,40 +28,40 @@ use trellis_env::seeded::{NodeFlaw, lacks};
 use trellis_env::{Boxed, Env};
 use trellis_link::{Lane, Network, PeerId};
 use trellis_spec::gate::Gate;
-use trellis_spec::peer::{Answer, Call, Envelope};
+use trellis_spec::peer::{Call, CallReply, Envelope};
 use trellis_spec::quorum::NodeId;
-use trellis_spec::register::{Ask, Audience, Fetch, Input, Reply, Request, Step};
+use trellis_spec::register::{Audience, Fetch, Input, Reply, Request, RoundRequest, Step};
 use trellis_spec::row::Row;
 use trellis_spec::shard::shard_of_row;
 use trellis_spec::stamp::{Incarnation, Issuer, Stamp};
 use trellis_spec::trace::{AttemptRun, Traced};
 
+use crate::common::key_locks::KeyLocks;
 use crate::common::limits::Limits;
-use crate::common::turns::Turns;
-use crate::common::watched::Watched;
-use crate::coordinator::quorum::watched;
+use crate::common::recorded::Recorded;
 use crate::layouts::Layouts;
 use crate::layouts::recovery::RecoveryState;
-use crate::peers::standing::Moment;
-use crate::replica::{Answered, Payload, Replica};
+use crate::peers::trust::EventTime;
+use crate::replica::{Payload, Replica, ReplyWithBody};
 use items::Dots;
 use items::listeners::Listeners;
 use quorum::calls::Calls;
-use quorum::misses::{Owed, took};
+use quorum::misses::{PendingAcks, ack_of};
+use quorum::recorded;
+use quorum::replies::{ReplyTracker, proposes};
 pub use quorum::retry::Contention;
 use quorum::retry::Tries;
 use quorum::throttle::Throttle;
-use quorum::trouble::{Trouble, proposes};
 use routing::place::{Place, Subject};
 use routing::route::is_redirection;
 use routing::shard_maps::ShardMaps;
 
-/// The result of an attempt, and what its driver noticed on the way.
-pub struct Ended<O> {
+/// The outcome of an attempt, and what the replies showed about gates and disks.
+pub struct AttemptResult<O> {
     pub outcome: O,
     /// The gate as the replicas reported it: closed if any did.
     pub gate: Gate,
-    /// Every replica answered that it has no room, and that was all they were asked.
+    /// Whether every replica rejected the request for lack of space, so that nothing can have been written.
     pub full: bool,
 }
 
@@ -68,12 +69,12 @@ pub struct Ended<O> {
 pub struct Coordinator {
     pub env: Env,
     pub limits: Limits,
-    pub turns: Turns,
-    /// Memory for blocks on their way in, in KiB.
+    pub key_locks: KeyLocks,
+    /// Memory for the blocks of uploads, in KiB.
     pub(crate) upload_memory: Arc<Semaphore>,
     /// Memory for blocks fetched ahead of readers, in KiB.
     pub download_memory: Arc<Semaphore>,
-    /// Memory for messages to replicas that were not needed any more, in KiB.
+    /// Memory for messages to replicas that were not needed for the quorum, in KiB.
     linger_memory: Arc<Semaphore>,
     pub replica: Arc<Replica>,
     pub calls: Calls,
@@ -81,17 +82,18 @@ pub struct Coordinator {
     pub recovery: Arc<RecoveryState>,
     issuer: Mutex<Issuer>,
     /// When a replica last reported a ballot from the future.
-    future_seen: Moment,
+    future_seen: EventTime,
     dots: Dots,
     listeners: Listeners,
-    /// How fast work in the background goes.
+    /// Limits the rate of background work.
     pub throttle: Throttle,
 }
 
-type Heard = (u32, NodeId, Answer);
+/// A reply, with the number of its round and its sender.
+type RoundReply = (u32, NodeId, CallReply);
 
 impl Coordinator {
-    /// A coordinator in a process that starts now.
+    /// Creates the coordinator of a process that is starting.
     pub fn new(env: Env, limits: Limits, replica: Arc<Replica>, network: Arc<dyn Network>) -> Self {
         let issuer = Mutex::new(Issuer::new(new_incarnation(&env)));
         let memory = |bytes: usize| Arc::new(Semaphore::new(bytes >> 10));
@@ -107,25 +109,25 @@ impl Coordinator {
             listeners: Listeners::new(calls.clone(), limits.request_deadline_ms),
             env,
             limits,
-            turns: Turns::new(),
+            key_locks: KeyLocks::new(),
             upload_memory,
             download_memory,
             linger_memory,
             calls,
             replica,
             issuer,
-            future_seen: Moment::default(),
+            future_seen: EventTime::default(),
             throttle,
         }
     }
 
-    /// A client asks for something.
+    /// Records client activity, which throttles background work.
     pub fn note_operation(&self) {
-        self.throttle.note_client();
+        self.throttle.record_client_request();
     }
 
-    /// Who issues this node's stamps now. An operation must not be tried again under another one, whose stamps may be
-    /// lower than what it left behind.
+    /// The incarnation that currently issues this node's stamps. An operation must not be retried under another one,
+    /// whose stamps may be lower than those of the earlier attempts.
     pub fn incarnation(&self) -> Incarnation {
         self.issuer().incarnation()
     }
@@ -138,13 +140,13 @@ impl Coordinator {
         attempt: A,
         first: Stamp,
         contention: Contention,
-    ) -> Ended<A::Outcome> {
+    ) -> AttemptResult<A::Outcome> {
         let ready = std::future::ready(ControlFlow::Continue(()));
         self.run_when(row, place, attempt, first, contention, ready).await
     }
 
-    /// The same, but answers are looked at only once `ready` says so: to the attempt, the network is slow until then.
-    /// If it says that there is nothing to be done any more, the attempt ends as at a deadline.
+    /// Like [`Self::run`], but holds back replies until `ready` completes, which the attempt sees as a slow network. If
+    /// `ready` returns `Break`, the attempt ends as it would at its deadline.
     pub(crate) async fn run_when<A: Traced>(
         &self,
         row: impl Into<Subject<'_>>,
@@ -153,38 +155,38 @@ impl Coordinator {
         first: Stamp,
         contention: Contention,
         ready: impl Future<Output = ControlFlow<()>>,
-    ) -> Ended<A::Outcome> {
+    ) -> AttemptResult<A::Outcome> {
         let row = row.into();
-        let attempt = &mut watched::attempt(self.replica.recorder(), row, &place, attempt);
+        let attempt = &mut recorded::attempt(self.replica.recorder(), row, &place, attempt);
         let mut ready = pin!(ready.fuse());
         let mut deadline = self.deadline();
-        let mut patience = self.patience(&place);
-        let mut calls: FuturesUnordered<Boxed<'static, Heard>> = FuturesUnordered::new();
+        let mut stragglers = self.straggler_timer(&place);
+        let mut calls: FuturesUnordered<Boxed<'static, RoundReply>> = FuturesUnordered::new();
         let mut early = Vec::new();
-        let mut trouble = Trouble::default();
+        let mut tracker = ReplyTracker::default();
         let mut tries = Tries::new(self.env.clock.monotonic());
         let (mut stamp, mut step) = (first, attempt.on(Input::Start(first)));
         let outcome = loop {
             match step {
                 Step::Done(outcome) => break outcome,
-                Step::Ask(ask) => {
-                    let is_deferred = self.defers(&place, &ask.request) && shard_of_row(row.key).is_some();
+                Step::Ask(round_request) => {
+                    let is_deferred = self.defers(&place, &round_request.request) && shard_of_row(row.key).is_some();
                     if is_deferred && self.await_reconciliation().await.is_err() {
                         step = attempt.on(Input::Deadline);
                         continue;
                     }
-                    trouble.next_round(ask.round, proposes(&ask.request));
-                    patience = self.patience(&place);
-                    self.send(row, &place, &ask, attempt, &mut calls);
+                    tracker.next_round(round_request.round, proposes(&round_request.request));
+                    stragglers = self.straggler_timer(&place);
+                    self.send(row, &place, &round_request, attempt, &mut calls);
                 }
-                Step::Again { above } if contention == Contention::GivesWay && self.is_recent(above) => {
+                Step::Again { above } if contention == Contention::Yielding && self.is_recent(above) => {
                     step = attempt.on(Input::Deadline);
                     continue;
                 }
                 Step::Again { above } => {
                     self.pause(&mut tries, contention).await;
-                    // Never below what it used before, even if the clock went back: an earlier value that a minority
-                    // took would come back over what is acknowledged now.
+                    // Stay above the previous stamp even if the clock went back. Otherwise an earlier value that a
+                    // minority accepted could override the one that is acknowledged now.
                     stamp = self.stamp(above.max(stamp));
                     step = attempt.on(Input::Again(stamp));
                     continue;
@@ -200,69 +202,69 @@ impl Coordinator {
                     deadline = self.deadline();
                     Step::Wait
                 },
-                Some(heard) = next(is_ready, &mut early, &mut calls) => if is_ready {
-                    let (round, node, answer) = heard;
-                    if is_redirection(&answer)
-                        && let Some(moved) = self.redirect(&place, row.key, &answer).await
+                Some(received) = next(is_ready, &mut early, &mut calls) => if is_ready {
+                    let (round, node, call_reply) = received;
+                    if is_redirection(&call_reply)
+                        && let Some(moved) = self.redirect(&place, row.key, &call_reply).await
                     {
                         place = moved;
                         step = attempt.on(Input::View(place.sets.clone()));
                         continue;
                     }
-                    if trouble.note(round, node, &answer) && let Answer::Row { reply, .. } = answer {
+                    if tracker.record(round, node, &call_reply) && let CallReply::Row { reply, .. } = call_reply {
                         self.observe(&reply);
                         attempt.on(Input::Reply(round, node, reply))
-                    } else if trouble.is_over(&place.sets) {
+                    } else if tracker.should_give_up(&place.sets) {
                         attempt.on(Input::Deadline)
                     } else {
                         Step::Wait
                     }
                 } else {
-                    early.push(heard);
+                    early.push(received);
                     Step::Wait
                 },
-                () = &mut patience => if trouble.is_hopeless(&place.sets) {
+                () = &mut stragglers => if tracker.is_quorum_impossible(&place.sets) {
                     attempt.on(Input::Deadline)
                 } else {
-                    patience = self.patience(&place);
+                    stragglers = self.straggler_timer(&place);
                     attempt.on(Input::Patience)
                 },
                 () = &mut deadline, if is_ready => attempt.on(Input::Deadline),
             };
         };
-        self.end(outcome, trouble, &place, calls)
+        self.finish_attempt(outcome, tracker, &place, calls)
     }
 
     /// Ends an attempt. The replicas that have not yet responded to its last proposal get some more time.
-    fn end<O>(
+    fn finish_attempt<O>(
         &self,
         outcome: O,
-        trouble: Trouble,
+        tracker: ReplyTracker,
         place: &Place,
-        calls: FuturesUnordered<Boxed<'static, Heard>>,
-    ) -> Ended<O> {
-        let (gate, full) = (trouble.gate, trouble.is_full(&place.sets));
-        if !trouble.has_proposed() {
-            // Who has not answered yet was only asked, and misses nothing.
-            return Ended { outcome, gate, full };
+        calls: FuturesUnordered<Boxed<'static, RoundReply>>,
+    ) -> AttemptResult<O> {
+        let (gate, full) = (tracker.gate, tracker.is_full(&place.sets));
+        if !tracker.has_proposed() {
+            // The outstanding requests carry no value, so their replicas miss nothing.
+            return AttemptResult { outcome, gate, full };
         }
-        let mut owed = trouble.taken(&place.sets).map(|(round, said)| {
-            let mut owed = Owed::new(&self.calls, place);
-            said.into_iter().for_each(|(node, took)| owed.hear(node, took));
-            (round, owed)
+        let mut pending_acks = tracker.acknowledged(&place.sets).map(|(round, acks)| {
+            let mut pending_acks = PendingAcks::new(&self.calls, place);
+            acks.into_iter().for_each(|(node, ack)| pending_acks.record(node, ack));
+            (round, pending_acks)
         });
         self.linger(
             calls,
             self.limits.inline_max_bytes,
-            move |(round, node, answer): Heard| {
-                if let Some((proposed, owed)) = &mut owed
+            move |(round, node, call_reply): RoundReply| {
+                if let Some((proposed, pending_acks)) = &mut pending_acks
                     && *proposed == round
                 {
-                    owed.hear(node, took(&answer));
+                    pending_acks.record(node, ack_of(&call_reply));
                 }
             },
         );
-        Ended { outcome, gate, full }
+        AttemptResult { outcome, gate, full }
     }
 
     fn deadline(&self) -> Boxed<'static, ()> {
@@ -274,16 +276,16 @@ impl Coordinator {
         &self,
         row: Subject<'_>,
         place: &Place,
-        ask: &Ask<Row>,
-        attempt: &mut Watched<'_, A, AttemptRun>,
-        calls: &mut FuturesUnordered<Boxed<'static, Heard>>,
+        round_request: &RoundRequest<Row>,
+        attempt: &mut Recorded<'_, A, AttemptRun>,
+        calls: &mut FuturesUnordered<Boxed<'static, RoundReply>>,
     ) {
-        let (nodes, whole) = self.recipients(place, ask.audience);
+        let (nodes, with_body) = self.recipients(place, round_request.audience);
         for (rank, node) in nodes.into_iter().enumerate() {
-            let request = match &ask.request {
-                Request::Read(Fetch::Full) if rank >= whole => Request::Read(Fetch::Head),
-                Request::Read(_) | Request::Prepare { .. } => ask.request.clone(),
-                Request::Write(_) | Request::WriteBack(_) | Request::Accept(_) => ask.request.clone(),
+            let request = match &round_request.request {
+                Request::Read(Fetch::Full) if rank >= with_body => Request::Read(Fetch::Head),
+                Request::Read(_) | Request::Prepare { .. } => round_request.request.clone(),
+                Request::Write(_) | Request::WriteBack(_) | Request::Accept(_) => round_request.request.clone(),
             };
             attempt.also(|run| run.sent(node, &request));
             let call = Call::Row {
@@ -291,14 +293,14 @@ impl Coordinator {
                 gate: row.gate.cloned(),
                 request,
             };
-            let answered = self.call_member(place, node, Lane::Control, call);
-            let round = ask.round;
-            calls.push(Box::pin(async move { (round, node, answered.await.0) }));
+            let pending_reply = self.call_member(place, node, Lane::Control, call);
+            let round = round_request.round;
+            calls.push(Box::pin(async move { (round, node, pending_reply.await.0) }));
         }
     }
 
-    /// The recipients of a request, nearest first, and how many of them a read asks for the inline body. One suffices if it is
-    /// this node.
+    /// The recipients of a request, nearest first, and how many of them must return the inline body for a read. One
+    /// suffices if it is this node.
     fn recipients(&self, place: &Place, audience: Audience) -> (Vec<NodeId>, usize) {
         let nodes = match audience {
             Audience::All => self.nearest_first(place.sets.members()),
@@ -308,12 +310,18 @@ impl Coordinator {
         (nodes, with_body)
     }
 
-    /// Calls one node until it answers. The caller drops the future when it has waited long enough.
-    pub fn call(&self, node: NodeId, lane: Lane, envelope: Envelope, payload: Payload) -> Boxed<'static, Answered> {
+    /// Calls one node, resending until it replies. The caller enforces the timeout by dropping the future.
+    pub fn call(
+        &self,
+        node: NodeId,
+        lane: Lane,
+        envelope: Envelope,
+        payload: Payload,
+    ) -> Boxed<'static, ReplyWithBody> {
         self.calls.call(node, lane, envelope, payload)
     }
 
-    /// This node first, then the others by how long their answers take.
+    /// Sorts nodes by round-trip time, with this node first.
     pub(crate) fn nearest_first(&self, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
         let distance = |node: &NodeId| match *node == self.me() {
             true => Duration::ZERO,
@@ -323,40 +331,42 @@ impl Coordinator {
         nodes
     }
 
-    /// Gives replicas that were not needed for the answer some more time to hear of the operation, as far as there is
-    /// memory for what they have not taken yet; `bytes` is about what each call holds. Who answers is heard by `hear`, which is
-    /// dropped when nobody is waited for any more.
+    /// Keeps the calls that were not needed for the quorum running in the background for a while, if memory allows.
+    ///
+    /// `bytes` is the approximate memory that the calls hold. `on_reply` receives each reply, and is dropped when
+    /// waiting ends.
     pub(crate) fn linger<T: Send + 'static>(
         &self,
         calls: FuturesUnordered<Boxed<'static, T>>,
         bytes: usize,
-        mut hear: impl FnMut(T) + Send + 'static,
+        mut on_reply: impl FnMut(T) + Send + 'static,
     ) {
-        // However small the message, a call that waits has a task and timers.
-        const LEAST_BYTES: usize = 32 << 10;
-        let kib = u32::try_from(bytes.max(LEAST_BYTES) >> 10).unwrap_or(u32::MAX);
+        // Even a small message needs a task and timers.
+        const MIN_BYTES: usize = 32 << 10;
+        let kib = u32::try_from(bytes.max(MIN_BYTES) >> 10).unwrap_or(u32::MAX);
         if calls.is_empty() {
             return;
         }
-        let Ok(room) = self.linger_memory.clone().try_acquire_many_owned(kib) else {
+        let Ok(permit) = self.linger_memory.clone().try_acquire_many_owned(kib) else {
             return;
         };
         let env = self.env.clone();
         let limit = Duration::from_millis(self.limits.linger_ms);
-        let rest = async move {
-            let listen = calls.for_each(|heard| {
-                hear(heard);
+        let task = async move {
+            let listen = calls.for_each(|received| {
+                on_reply(received);
                 std::future::ready(())
             });
             let _ = env.timeout(limit, listen).await;
-            drop(room);
+            drop(permit);
         };
-        self.env.spawner.spawn("linger", Box::pin(rest));
+        self.env.spawner.spawn("linger", Box::pin(task));
     }
 
-    /// Lets clients go first: waits for as long as so many steps of work in the background are to take now.
-    pub async fn rest(&self, steps: u64) {
-        self.throttle.rest(steps).await;
+    /// Throttles background work in favour of clients: sleeps for the time that `steps` steps may take at the current
+    /// rate.
+    pub async fn throttle_steps(&self, steps: u64) {
+        self.throttle.wait(steps).await;
     }
 
     /// Advances this node's stamps past the one in a reply.
@@ -372,25 +382,25 @@ impl Coordinator {
             Reply::Row { accepted: None, .. } | Reply::Promise { accepted: None, .. } => None,
             Reply::Accept | Reply::Gated | Reply::TooFarAhead => None,
         };
-        // A stamp from a clock that is far ahead concerns its own row, not everything that this node writes.
+        // A stamp from a clock that is far ahead must affect only its own row, not all writes of this node.
         let skew_us = self.limits.clock_skew_max_ms.saturating_mul(1000);
         let Some(seen) = seen else { return };
         match seen.time <= self.creation_us().saturating_add(skew_us) {
             true => self.issuer().observe(seen),
-            false => self.future_seen.is(self.env.clock.monotonic()),
+            false => self.future_seen.set(self.env.clock.monotonic()),
         }
     }
 
-    /// Ends when replicas had time for two round trips to the farthest of them, or for what the limits say.
-    pub(crate) fn patience(&self, place: &Place) -> Boxed<'static, ()> {
+    /// A timer for stragglers: two round trips to the farthest replica, but at least the configured straggler timeout.
+    pub(crate) fn straggler_timer(&self, place: &Place) -> Boxed<'static, ()> {
         let nodes = place.sets.members().into_iter().map(|member| place.node_of(member));
         let others = nodes.filter(|node| *node != self.me());
         let farthest = others.filter_map(|node| self.round_trip_to(node)).max();
-        let least = Duration::from_millis(self.limits.patience_ms);
-        self.env.clock.sleep(least.max(farthest.unwrap_or_default() * 2))
+        let minimum = Duration::from_millis(self.limits.patience_ms);
+        self.env.clock.sleep(minimum.max(farthest.unwrap_or_default() * 2))
     }
 
-    /// How long a small message takes to a node and back, as far as that is known.
+    /// The round-trip time of a small message to a node, if it is known.
     pub(crate) fn round_trip_to(&self, node: NodeId) -> Option<Duration> {
         self.calls.round_trip_to(node)
     }
@@ -399,12 +409,12 @@ impl Coordinator {
         self.calls.me
     }
 
-    /// These nodes are known, with or without a role: they are told of layouts.
-    pub fn meet(&self, nodes: impl Iterator<Item = (NodeId, PeerId)>) {
-        self.calls.meet(nodes);
+    /// Sets the known nodes, with or without a role. All of them receive layouts.
+    pub fn set_known_nodes(&self, nodes: impl Iterator<Item = (NodeId, PeerId)>) {
+        self.calls.set_known_nodes(nodes);
     }
 
-    /// What is known of layouts.
+    /// This node's knowledge of layouts.
     pub fn layouts(&self) -> &Arc<Layouts> {
         self.replica.layouts()
     }
@@ -414,19 +424,19 @@ impl Coordinator {
     }
 }
 
-/// What was heard before it could be looked at, then what is heard now.
+/// The next reply. Once `is_ready`, the replies that were held back come first.
 async fn next(
     is_ready: bool,
-    early: &mut Vec<Heard>,
-    calls: &mut FuturesUnordered<Boxed<'static, Heard>>,
-) -> Option<Heard> {
+    early: &mut Vec<RoundReply>,
+    calls: &mut FuturesUnordered<Boxed<'static, RoundReply>>,
+) -> Option<RoundReply> {
     match early.pop_if(|_| is_ready) {
-        Some(heard) => Some(heard),
+        Some(received) => Some(received),
         None => calls.next().await,
     }
 }
 
-/// Who issues stamps from now on: nobody did before.
+/// A stamp issuer ID that has never been used.
 fn new_incarnation(env: &Env) -> Incarnation {
     match lacks(NodeFlaw::StampsShared) {
         true => Incarnation(1),

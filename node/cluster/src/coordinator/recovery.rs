@@ -1,4 +1,5 @@
-//! Holds back deletions and writes until this node has [reconciled](trellis_spec::recovery) the buckets after a forced layout.
+//! Holds back deletions and writes until this node has [reconciled](trellis_spec::recovery) the buckets after a forced
+//! layout.
 
 use std::time::Duration;
 
@@ -30,7 +31,7 @@ impl Coordinator {
         }
     }
 
-    /// The same for a request, which waits no longer than its deadline.
+    /// Waits until this node may delete data, but no longer than a request's deadline.
     #[boxed]
     pub async fn await_reconciliation(&self) -> Result<(), ClusterError> {
         if self.allows_deletion() {

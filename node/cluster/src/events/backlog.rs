@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::Notify;
 
-use super::notes::Place;
+use super::pending::ChangePosition;
 
 /// The queued events of one webhook.
 pub(super) struct Backlog {
@@ -30,10 +30,10 @@ pub(super) struct BucketBacklog {
     pub(super) retry_now: Arc<Notify>,
 }
 
-/// What is needed to account for an event and to remove it without reading its row.
+/// The data needed to account for an event and to remove it without reading its row.
 #[derive(Clone, Copy)]
 pub(super) struct Entry {
-    pub(super) place: Place,
+    pub(super) position: ChangePosition,
     pub(super) time_ms: u64,
 }
 
@@ -57,7 +57,7 @@ impl Backlog {
     ///
     /// A bucket may hold as many events as there are free places in a queue of twice `queue_max`. So a single bucket can hold
     /// `queue_max` events, and a bucket that is stuck always leaves places for the others.
-    pub(super) fn has_room(&self, bucket: &str) -> bool {
+    pub(super) fn has_capacity(&self, bucket: &str) -> bool {
         let queued = self.buckets.get(bucket).map_or(0, |bucket| bucket.events.len() as u64);
         queued < self.queue_max.saturating_mul(2).saturating_sub(self.total)
     }

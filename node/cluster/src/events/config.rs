@@ -1,4 +1,4 @@
-//! Webhooks as the configuration names them.
+//! The configuration of webhooks.
 
 use std::path::{Path, PathBuf};
 
@@ -12,7 +12,7 @@ use trellis_env::secret_file;
 const QUEUE_MAX: u64 = 100_000;
 const NAME_MAX_BYTES: usize = 64;
 
-/// Somebody who can be told of changes of objects.
+/// A target for event notifications.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct WebhookConfig {
@@ -20,10 +20,10 @@ pub struct WebhookConfig {
     pub name: String,
     /// The `http://` or `https://` URL to post events to. A `user:password@` in it is sent as Basic authorization.
     pub url: String,
-    /// A file with the value of the header `Authorization`, or with a token alone.
+    /// A file with the value of the `Authorization` header, or with only a bearer token.
     #[serde(default)]
     pub authorization_file: Option<PathBuf>,
-    /// A file with the certificates of the authorities that it is trusted by, in place of those that the system knows.
+    /// A file with the certificate authorities to trust instead of the system's.
     #[serde(default)]
     pub ca_file: Option<PathBuf>,
     /// The maximum number of queued events of one bucket. All buckets together hold at most twice as many.
@@ -31,7 +31,7 @@ pub struct WebhookConfig {
     pub queue_max: u64,
 }
 
-/// The same, ready to be used.
+/// A validated webhook whose credentials have been loaded.
 #[derive(Debug, Clone)]
 pub struct Webhook {
     /// Its name.
@@ -42,7 +42,7 @@ pub struct Webhook {
     pub(super) queue_max: u64,
 }
 
-/// A webhook that cannot be used.
+/// The error for a webhook that cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[error("webhook {name}: {problem}")]
 pub struct BadWebhook {
@@ -55,7 +55,7 @@ fn queue_max() -> u64 {
 }
 
 impl WebhookConfig {
-    /// `NAME=URL`.
+    /// Parses `NAME=URL`.
     pub fn parse(text: &str) -> Result<Self, String> {
         let (name, url) = text.split_once('=').ok_or("expected NAME=URL")?;
         let webhook = WebhookConfig {
@@ -68,14 +68,14 @@ impl WebhookConfig {
         webhook.check().map(|_| webhook)
     }
 
-    /// Relative paths start at the folder of the configuration.
-    pub fn start_at(&mut self, folder: &Path) {
+    /// Resolves relative paths against the directory of the configuration file.
+    pub fn resolve_paths(&mut self, folder: &Path) {
         for file in [&mut self.authorization_file, &mut self.ca_file].into_iter().flatten() {
             *file = folder.join(&*file);
         }
     }
 
-    /// Is it as it has to be, as far as can be seen without its files?
+    /// Validates the configuration without reading its files, and returns the parsed URL.
     pub fn check(&self) -> Result<Uri, String> {
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
         if self.name.is_empty() || self.name.len() > NAME_MAX_BYTES || !self.name.bytes().all(is_plain) {
@@ -102,7 +102,7 @@ impl WebhookConfig {
         Ok(url)
     }
 
-    /// Reads its files.
+    /// Validates the configuration and loads the credentials.
     pub fn open(&self) -> Result<Webhook, BadWebhook> {
         let bad = |problem: String| BadWebhook {
             name: self.name.clone(),
@@ -159,7 +159,7 @@ fn redacted(url: &str) -> String {
     format!("{scheme}***@{rest}")
 }
 
-/// One word is a token.
+/// The `Authorization` header for the contents of an authorization file. A single word is a bearer token.
 pub fn header(text: &str) -> String {
     match text.contains(' ') {
         true => text.to_owned(),

@@ -1,4 +1,4 @@
-//! Posting to a webhook, over one connection after the other.
+//! The HTTP client for webhooks.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -21,11 +21,11 @@ use trellis_env::Env;
 use super::Webhook;
 use super::config::split_credentials;
 
-/// How long one attempt may take.
+/// The time limit for one attempt.
 const TIMEOUT: Duration = Duration::from_secs(15);
-/// What is read of an answer; a longer one costs the connection.
-const ANSWER_MAX_BYTES: usize = 64 << 10;
-/// Where systems keep the authorities that they trust; the first that is there counts.
+/// The maximum size of a response body that is read. After a longer one, the connection is not reused.
+const RESPONSE_MAX_BYTES: usize = 64 << 10;
+/// The usual locations of the system's CA bundle. The first one that exists is used.
 const SYSTEM_AUTHORITIES: [&str; 4] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
@@ -35,7 +35,7 @@ const SYSTEM_AUTHORITIES: [&str; 4] = [
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
-/// A connection to a webhook, if there is one just now.
+/// A connection to a webhook, which is opened on demand and reused.
 pub(super) struct Connection {
     env: Env,
     webhook: Webhook,
@@ -51,14 +51,14 @@ impl Connection {
         }
     }
 
-    /// Posts a message, or says why it was not taken.
+    /// Posts a message. Returns the reason if the webhook did not accept it.
     pub(super) async fn post(&mut self, message: Bytes) -> Result<(), String> {
-        let kept = self.open.take().filter(|open| !open.is_closed());
-        let was_open = kept.is_some();
+        let reused = self.open.take().filter(|open| !open.is_closed());
+        let was_open = reused.is_some();
         let env = self.env.clone();
-        let posted = env.timeout(TIMEOUT, self.try_on(kept, message.clone())).await;
+        let posted = env.timeout(TIMEOUT, self.try_on(reused, message.clone())).await;
         let posted = match posted {
-            // The other side may have closed it just when this one was to use it again.
+            // The server may have closed the idle connection just as it was reused.
             Ok(Err(_)) if was_open => env.timeout(TIMEOUT, self.try_on(None, message)).await,
             posted => posted,
         };
@@ -78,7 +78,7 @@ impl Connection {
         sender.ready().await?;
         let response = sender.send_request(self.request(message)?).await?;
         let status = response.status();
-        if Limited::new(response.into_body(), ANSWER_MAX_BYTES)
+        if Limited::new(response.into_body(), RESPONSE_MAX_BYTES)
             .collect()
             .await
             .is_ok()
@@ -112,7 +112,7 @@ impl Connection {
         let stream = stream.map_err(|error| format!("{host}:{port}: {error}"))?;
         stream.set_nodelay(true)?;
         if !is_secure {
-            return self.shake_hands(stream).await;
+            return self.handshake(stream).await;
         }
         let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
             .with_safe_default_protocol_versions()?
@@ -120,10 +120,10 @@ impl Connection {
             .with_no_client_auth();
         let name = ServerName::try_from(host.to_owned())?;
         let stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await?;
-        self.shake_hands(stream).await
+        self.handshake(stream).await
     }
 
-    async fn shake_hands<S>(&self, stream: S) -> Result<SendRequest<Full<Bytes>>, Failure>
+    async fn handshake<S>(&self, stream: S) -> Result<SendRequest<Full<Bytes>>, Failure>
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
@@ -134,7 +134,7 @@ impl Connection {
     }
 }
 
-/// Those that the operator names, or else those that the system trusts.
+/// Loads the certificate authorities from `file`, or else from the system's bundle.
 fn authorities(file: Option<&Path>) -> Result<RootCertStore, Failure> {
     let known = || SYSTEM_AUTHORITIES.into_iter().map(Path::new).find(|path| path.exists());
     let file = file.or_else(known);
@@ -142,7 +142,7 @@ fn authorities(file: Option<&Path>) -> Result<RootCertStore, Failure> {
     let mut store = RootCertStore::empty();
     let unusable = |error| format!("{}: {error}", file.display());
     for certificate in CertificateDer::pem_file_iter(file).map_err(unusable)? {
-        // Some systems trust certificates that nobody can use any more.
+        // Some system bundles contain obsolete certificates that cannot be parsed.
         let _ = store.add(certificate.map_err(unusable)?);
     }
     Ok(store)

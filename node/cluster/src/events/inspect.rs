@@ -4,7 +4,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::backlog::{Backlog, Entry};
-use super::queue::{BATCH_EVENTS, Line, Queue, number_of};
+use super::queue::{BATCH_EVENTS, Outbox, Queue, number_of};
 
 use trellis_storage::RowsError;
 
@@ -109,16 +109,16 @@ pub enum QueueError {
 impl Queue {
     /// A summary of each webhook.
     pub fn status(&self) -> Vec<WebhookStatus> {
-        self.lines().map(Line::status).collect()
+        self.outboxes().map(Outbox::status).collect()
     }
 
     /// Each webhook with its buckets.
     pub fn queues(&self) -> Vec<WebhookQueue> {
-        let queue = |line: &Line| WebhookQueue {
-            name: line.webhook.name.clone(),
-            buckets: bucket_queues(&line.backlog()),
+        let queue = |outbox: &Outbox| WebhookQueue {
+            name: outbox.webhook.name.clone(),
+            buckets: bucket_queues(&outbox.backlog()),
         };
-        self.lines().map(queue).collect()
+        self.outboxes().map(queue).collect()
     }
 
     /// The oldest events of a bucket, at most [`BATCH_EVENTS`].
@@ -141,9 +141,9 @@ impl Queue {
         bucket: &str,
         id: Option<&str>,
     ) -> Result<DroppedEvents, QueueError> {
-        let line = self.find(webhook)?;
+        let outbox = self.find(webhook)?;
         let keys: Vec<Bytes> = {
-            let backlog = line.backlog();
+            let backlog = outbox.backlog();
             let events = backlog.get(bucket).into_iter().flat_map(|bucket| &bucket.events);
             let selected = events.filter(|(key, entry)| id.is_none_or(|id| id == event_id(key, entry)));
             selected.map(|(key, _)| key.clone()).collect()
@@ -153,27 +153,27 @@ impl Queue {
         }
         let mut dropped = 0;
         for chunk in keys.chunks(16 * BATCH_EVENTS) {
-            let (count, position) = self.remove(line, bucket, chunk)?;
-            line.count_dropped(count);
+            let (count, position) = self.remove(outbox, bucket, chunk)?;
+            outbox.count_dropped(count);
             dropped += count;
             self.rows.durable(position).await?;
         }
         if dropped > 0 {
             tracing::warn!(webhook, bucket, events = dropped, "operator dropped queued events");
         }
-        if let Some(bucket) = line.backlog().get(bucket) {
+        if let Some(bucket) = outbox.backlog().get(bucket) {
             bucket.retry_now.notify_one();
         }
         Ok(DroppedEvents { dropped })
     }
 
-    fn find(&self, webhook: &str) -> Result<&Line, QueueError> {
-        let line = self.lines().find(|line| line.webhook.name == webhook);
-        line.ok_or_else(|| QueueError::NoSuchWebhook(webhook.to_owned()))
+    fn find(&self, webhook: &str) -> Result<&Outbox, QueueError> {
+        let outbox = self.outboxes().find(|outbox| outbox.webhook.name == webhook);
+        outbox.ok_or_else(|| QueueError::NoSuchWebhook(webhook.to_owned()))
     }
 }
 
-impl Line {
+impl Outbox {
     fn status(&self) -> WebhookStatus {
         let buckets = bucket_queues(&self.backlog());
         let failing = || buckets.iter().filter(|bucket| bucket.problem.is_some());
@@ -199,7 +199,7 @@ fn bucket_queues(backlog: &Backlog) -> Vec<BucketQueue> {
         bucket: name.clone(),
         waiting: bucket.events.len() as u64,
         waiting_since_ms: bucket.events.values().next().map(|entry| entry.time_ms),
-        is_full: !backlog.has_room(name),
+        is_full: !backlog.has_capacity(name),
         failing_since_ms: bucket.failure.as_ref().map(|failure| failure.since_ms),
         problem: bucket.failure.as_ref().map(|failure| failure.problem.clone()),
     });

@@ -1,11 +1,12 @@
-//! The events that have not been delivered yet, in the row store of this node.
+//! The undelivered events, which are stored in this node's row store.
 //!
-//! | key after the table byte | value |
+//! | Key after the table byte | Value |
 //! |---|---|
-//! | `x`, number | a change that is about to be made ([`Expected`]) |
-//! | `w`, name of a webhook, 0, stamp of the change, number | an event that waits for it ([`Waiting`]) |
+//! | `x`, number | A change that is about to be made ([`Expected`]). |
+//! | `w`, webhook name, 0, stamp of the change, number | An event that is queued for that webhook. |
 //!
-//! Both are JSON, so that later versions can say more. Events of older versions have no stamp in their keys, and come first.
+//! Both values are JSON, so that later versions can add fields. Events from older versions have no stamp in their keys,
+//! and sort first.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,27 +19,27 @@ use trellis_env::Env;
 use trellis_env::tags::event_record::{EXPECTED, WAITING};
 use trellis_env::tags::table::EVENTS;
 use trellis_s3api::object::version::VersionId;
-use trellis_s3api::settings::events::{Event, ObjectMetadata, Told};
-use trellis_spec::events::Answer;
+use trellis_s3api::settings::events::{Event, ObjectMetadata, Recipient};
+use trellis_spec::events::OrderReply;
 use trellis_spec::stamp::Stamp;
 use trellis_storage::Change as RowChange;
-use trellis_storage::{Batch, CORRUPT_VALUE, Position, Room, Rows, RowsError};
+use trellis_storage::{Batch, CORRUPT_VALUE, Position, Rows, RowsError, SpaceClass};
 
 use super::backlog::{Backlog, Entry, Failure};
 use super::config::Webhook;
-use super::notes::{Asked, Notes, Place, sequencer};
+use super::pending::{ChangePosition, EventQuery, PendingIndex, sequencer};
 
 /// The number of events that are read from the row store at once.
 pub const BATCH_EVENTS: usize = 256;
 
-/// An object's row that is to change.
+/// A change of an object's row.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
-    /// The bucket's identity, and its name in the event.
+    /// The bucket's ID. Its name is in the event.
     pub bucket: [u8; 16],
-    /// The operation that changes it.
+    /// The ID of the operation that makes the change.
     pub op: [u8; 16],
-    /// The event, but for its place in the order of changes.
+    /// The event, without its sequencer.
     pub event: Event,
     /// The metadata of the object, unless the change deletes it.
     #[serde(default)]
@@ -48,16 +49,17 @@ pub struct Change {
     pub version: Option<VersionId>,
 }
 
-/// A change that is about to be made, and who is to be told if it is.
+/// A change that is about to be made, and the webhooks to notify if it succeeds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Expected {
     pub change: Change,
-    pub told: Vec<Told>,
+    #[serde(rename = "told")]
+    pub recipients: Vec<Recipient>,
 }
 
-/// An event that waits for a webhook.
+/// The stored form of an event that is queued for a webhook.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Waiting {
+pub(crate) struct StoredEvent {
     pub event: Event,
     pub rule: String,
     #[serde(default)]
@@ -70,22 +72,22 @@ pub(crate) struct Waiting {
 pub(super) struct Queued {
     pub(super) key: Bytes,
     pub(super) entry: Entry,
-    pub(super) waiting: Waiting,
+    pub(super) waiting: StoredEvent,
 }
 
-/// The events that wait on this node.
+/// This node's event queues, one per webhook.
 pub struct Queue {
     pub(super) env: Env,
     pub rows: Arc<dyn Rows>,
     number: AtomicU64,
-    lines: BTreeMap<String, Line>,
-    /// Changes of which nobody said what became of them.
+    outboxes: BTreeMap<String, Outbox>,
+    /// The changes whose outcome was never reported, and must be looked up.
     unsettled: Mutex<Vec<(u64, Expected)>>,
-    notes: Mutex<Notes>,
+    pending: Mutex<PendingIndex>,
 }
 
 /// The queue of one webhook.
-pub(super) struct Line {
+pub(super) struct Outbox {
     pub(super) webhook: Webhook,
     /// Notified when an event has been queued.
     pub(super) enqueued: Notify,
@@ -94,29 +96,30 @@ pub(super) struct Line {
     dropped: AtomicU64,
 }
 
-/// A change that was written down. Dropped without a word, it is looked up later what became of it.
-pub struct Noted(Option<(Arc<Queue>, u64, Expected)>);
+/// A guard for a recorded change, through which the writer reports the outcome. If it is dropped instead, the outcome
+/// is looked up later.
+pub struct ChangeGuard(Option<(Arc<Queue>, u64, Expected)>);
 
 impl Queue {
-    /// The queues of these webhooks, with what waited when the node stopped.
+    /// Opens the queues of these webhooks, and restores the events that were pending when the node stopped.
     pub fn open(env: Env, rows: Arc<dyn Rows>, webhooks: Vec<Webhook>) -> Result<Self, RowsError> {
-        let line = |webhook: Webhook| {
-            let line = Line {
+        let outbox = |webhook: Webhook| {
+            let outbox = Outbox {
                 backlog: Mutex::new(Backlog::new(webhook.queue_max)),
                 webhook,
                 enqueued: Notify::new(),
                 lost: AtomicU64::new(0),
                 dropped: AtomicU64::new(0),
             };
-            (line.webhook.name.clone(), line)
+            (outbox.webhook.name.clone(), outbox)
         };
         let queue = Queue {
             env,
             rows,
             number: AtomicU64::new(0),
-            lines: webhooks.into_iter().map(line).collect(),
+            outboxes: webhooks.into_iter().map(outbox).collect(),
             unsettled: Mutex::default(),
-            notes: Mutex::default(),
+            pending: Mutex::default(),
         };
         let (mut from, mut unconfigured, mut unreadable) = (vec![EVENTS], 0_u64, 0_u64);
         loop {
@@ -124,26 +127,28 @@ impl Queue {
             for (key, value) in &found {
                 if value == CORRUPT_VALUE {
                     tracing::error!("dropped a corrupt event");
-                    // On a full disk the next start tries again.
+                    // If the disk is full, the next start retries the removal.
                     _ = queue
                         .rows
-                        .apply_within(vec![(key.clone(), RowChange::Remove)], Room::Upkeep);
+                        .apply_within(vec![(key.clone(), RowChange::Remove)], SpaceClass::Upkeep);
                     continue;
                 }
                 let number = number_of(key);
                 queue.number.fetch_max(number, Ordering::Relaxed);
                 match key.get(1) {
-                    Some(&WAITING) => match name_of(key).and_then(|name| queue.lines.get(name)) {
-                        Some(line) => match serde_json::from_slice::<Waiting>(value) {
+                    Some(&WAITING) => match name_of(key).and_then(|name| queue.outboxes.get(name)) {
+                        Some(outbox) => match serde_json::from_slice::<StoredEvent>(value) {
                             // A copy, so that the index does not keep the buffer of the scan alive.
-                            Ok(waiting) => line.index(&mut queue.notes(), Bytes::copy_from_slice(key), &waiting.event),
+                            Ok(waiting) => {
+                                outbox.index(&mut queue.pending(), Bytes::copy_from_slice(key), &waiting.event)
+                            }
                             Err(_) => unreadable += 1,
                         },
                         None => unconfigured += 1,
                     },
                     _ => {
                         if let Ok(expected) = serde_json::from_slice::<Expected>(value) {
-                            queue.notes().expect(&expected.change.event, number);
+                            queue.pending().expect(&expected.change.event, number);
                             queue.unsettled().push((number, expected));
                         }
                     }
@@ -169,115 +174,122 @@ impl Queue {
         Ok(queue)
     }
 
-    /// Is there anybody to be told anything?
+    /// Whether no webhook is configured.
     pub fn is_idle(&self) -> bool {
-        self.lines.is_empty()
+        self.outboxes.is_empty()
     }
 
-    /// Writes down, durably, that a change is about to be made. Webhooks whose queue has no room for the bucket are
-    /// left out.
-    pub async fn expect(self: &Arc<Self>, change: Change, mut told: Vec<Told>) -> Result<Noted, RowsError> {
-        told.retain(|told| self.has_room(&told.target, &change.event.bucket));
-        if told.is_empty() {
-            return Ok(Noted(None));
+    /// Durably records that a change is about to be made. Webhooks whose queue is full for the bucket are skipped.
+    pub async fn expect(
+        self: &Arc<Self>,
+        change: Change,
+        mut recipients: Vec<Recipient>,
+    ) -> Result<ChangeGuard, RowsError> {
+        recipients.retain(|recipient| self.has_capacity(&recipient.target, &change.event.bucket));
+        if recipients.is_empty() {
+            return Ok(ChangeGuard(None));
         }
         let number = self.next_number();
-        self.notes().expect(&change.event, number);
-        let expected = Expected { change, told };
+        self.pending().expect(&change.event, number);
+        let expected = Expected { change, recipients };
         let row = RowChange::Put(json(&expected));
-        // Given up before it is durable, it stays noted, and is looked up like any other.
-        let noted = Noted(Some((self.clone(), number, expected)));
+        // If this future is dropped before the record is durable, the guard ensures that the outcome is still looked
+        // up.
+        let guard = ChangeGuard(Some((self.clone(), number, expected)));
         let batch = vec![(expected_key(number), row)];
-        let written = match self.rows.apply_within(batch, Room::Upkeep) {
+        let written = match self.rows.apply_within(batch, SpaceClass::Upkeep) {
             Ok(written) => self.rows.durable(written).await,
             Err(error) => Err(error),
         };
         match written {
-            Ok(()) => Ok(noted),
+            Ok(()) => Ok(guard),
             Err(error) => {
-                noted.not_made();
+                guard.not_made();
                 Err(error)
             }
         }
     }
 
-    fn has_room(&self, webhook: &str, bucket: &str) -> bool {
-        let Some(line) = self.lines.get(webhook) else {
+    fn has_capacity(&self, webhook: &str, bucket: &str) -> bool {
+        let Some(outbox) = self.outboxes.get(webhook) else {
             return false;
         };
-        let has_room = line.backlog().has_room(bucket);
-        if !has_room && line.lost.fetch_add(1, Ordering::Relaxed) == 0 {
+        let has_capacity = outbox.backlog().has_capacity(bucket);
+        if !has_capacity && outbox.lost.fetch_add(1, Ordering::Relaxed) == 0 {
             tracing::error!(
                 webhook,
                 bucket,
                 "event queue is full; discarding new events of the bucket"
             );
         }
-        has_room
+        has_capacity
     }
 
-    /// Changes of which nobody knows what became of them, each with its number.
+    /// Takes the changes whose outcome is unknown, each with its number.
     pub fn take_unsettled(&self) -> Vec<(u64, Expected)> {
         std::mem::take(&mut *self.unsettled())
     }
 
-    /// It is still not known.
+    /// Puts back a change whose outcome is still unknown.
     pub fn leave_unsettled(&self, number: u64, expected: Expected) {
         self.unsettled().push((number, expected));
     }
 
-    /// A change was made under this stamp, or was not made.
+    /// Records the outcome of a change, and queues its events. `made` is its stamp, or `None` if it was not made.
     pub fn settle(&self, number: u64, expected: Expected, made: Option<Stamp>) {
         let mut batch: Batch = vec![(expected_key(number), RowChange::Remove)];
-        let mut lines = Vec::new();
+        let mut outboxes = Vec::new();
         if let Some(stamp) = made {
             let sequencer = sequencer(stamp);
-            for told in expected.told {
-                let Some(line) = self.lines.get(&told.target) else {
+            for recipient in expected.recipients {
+                let Some(outbox) = self.outboxes.get(&recipient.target) else {
                     continue;
                 };
                 let event = Event {
                     sequencer: sequencer.clone(),
                     ..expected.change.event.clone()
                 };
-                let waiting = Waiting {
+                let waiting = StoredEvent {
                     event,
-                    rule: told.rule,
+                    rule: recipient.rule,
                     metadata: expected.change.metadata.clone(),
                     version: expected.change.version.clone(),
                 };
-                let key = waiting_key(&told.target, stamp, self.next_number());
+                let key = waiting_key(&recipient.target, stamp, self.next_number());
                 batch.push((key.clone(), RowChange::Put(json(&waiting))));
-                lines.push((line, key, waiting.event));
+                outboxes.push((outbox, key, waiting.event));
             }
         }
-        // If this fails the store is closed, and the next start finds the change as one that is not settled.
-        if let Err(error) = self.rows.apply_within(batch, Room::Upkeep) {
+        // A failure closes the store, and the next start finds the change unsettled.
+        if let Err(error) = self.rows.apply_within(batch, SpaceClass::Upkeep) {
             tracing::warn!(%error, "failed to queue an event");
             return;
         }
-        let mut notes = self.notes();
-        notes.settle(&expected.change.event, number);
-        for (line, key, event) in lines {
-            line.index(&mut notes, key, &event);
+        let mut pending = self.pending();
+        pending.settle(&expected.change.event, number);
+        for (outbox, key, event) in outboxes {
+            outbox.index(&mut pending, key, &event);
         }
     }
 
-    /// Whether something older than these events waits here, other than what is told before them anyhow.
-    pub(super) fn answer(&self, asked: &[Asked], in_hand: &BTreeSet<u64>) -> Vec<Answer> {
-        let (last, notes) = (self.number.load(Ordering::Relaxed), self.notes());
-        asked.iter().map(|asked| notes.answer(asked, last, in_hand)).collect()
+    /// Reports for each query whether an older change is pending here, ignoring the events with numbers in `in_batch`.
+    pub(super) fn serve_queries(&self, queries: &[EventQuery], in_batch: &BTreeSet<u64>) -> Vec<OrderReply> {
+        let (last, pending) = (self.number.load(Ordering::Relaxed), self.pending());
+        queries
+            .iter()
+            .map(|query| pending.serve_query(query, last, in_batch))
+            .collect()
     }
 
-    /// Answers another node.
-    pub fn answer_peer(&self, asked: &[Asked]) -> Vec<Answer> {
-        self.answer(asked, &BTreeSet::new())
+    /// Serves the queries of another node.
+    pub fn serve_peer(&self, queries: &[EventQuery]) -> Vec<OrderReply> {
+        self.serve_queries(queries, &BTreeSet::new())
     }
 
     /// Reads the oldest events of a bucket, at most [`BATCH_EVENTS`].
-    pub(super) fn batch(&self, line: &Line, bucket: &str) -> Result<Vec<Queued>, RowsError> {
+    pub(super) fn batch(&self, outbox: &Outbox, bucket: &str) -> Result<Vec<Queued>, RowsError> {
         let oldest: Vec<(Bytes, Entry)> = {
-            let backlog = line.backlog();
+            let backlog = outbox.backlog();
             let events = backlog.get(bucket).into_iter().flat_map(|bucket| &bucket.events);
             let events = events.take(BATCH_EVENTS);
             events.map(|(key, entry)| (key.clone(), *entry)).collect()
@@ -288,8 +300,8 @@ impl Queue {
             let row = match self.rows.get(&key) {
                 // No other node has the event, and it must not block the later ones.
                 Err(RowsError::Corrupt) => {
-                    tracing::error!(webhook = %line.webhook.name, bucket, "dropped a corrupt event");
-                    line.count_dropped(self.remove(line, bucket, &[key])?.0);
+                    tracing::error!(webhook = %outbox.webhook.name, bucket, "dropped a corrupt event");
+                    outbox.count_dropped(self.remove(outbox, bucket, &[key])?.0);
                     continue;
                 }
                 row => row?.value,
@@ -301,13 +313,13 @@ impl Queue {
     }
 
     /// Removes delivered or dropped events. Returns how many of them were still queued, and the log position of the removal.
-    pub(super) fn remove(&self, line: &Line, bucket: &str, keys: &[Bytes]) -> Result<(u64, Position), RowsError> {
+    pub(super) fn remove(&self, outbox: &Outbox, bucket: &str, keys: &[Bytes]) -> Result<(u64, Position), RowsError> {
         let removals = keys.iter().map(|key| (key.clone(), RowChange::Remove));
-        let position = self.rows.apply_within(removals.collect(), Room::Upkeep)?;
-        let (mut notes, mut backlog, mut count) = (self.notes(), line.backlog(), 0);
+        let position = self.rows.apply_within(removals.collect(), SpaceClass::Upkeep)?;
+        let (mut pending, mut backlog, mut count) = (self.pending(), outbox.backlog(), 0);
         for key in keys {
             if let Some(entry) = backlog.remove(bucket, key) {
-                notes.remove(&line.webhook.name, entry.place, number_of(key));
+                pending.remove(&outbox.webhook.name, entry.position, number_of(key));
                 count += 1;
             }
         }
@@ -315,8 +327,8 @@ impl Queue {
     }
 
     /// The queue of each webhook.
-    pub(super) fn lines(&self) -> impl Iterator<Item = &Line> {
-        self.lines.values()
+    pub(super) fn outboxes(&self) -> impl Iterator<Item = &Outbox> {
+        self.outboxes.values()
     }
 
     fn next_number(&self) -> u64 {
@@ -324,8 +336,8 @@ impl Queue {
     }
 
     /// If a [`Backlog`] is locked as well, this lock is taken first.
-    fn notes(&self) -> MutexGuard<'_, Notes> {
-        self.notes.lock().unwrap_or_else(PoisonError::into_inner)
+    fn pending(&self) -> MutexGuard<'_, PendingIndex> {
+        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn unsettled(&self) -> MutexGuard<'_, Vec<(u64, Expected)>> {
@@ -333,18 +345,18 @@ impl Queue {
     }
 }
 
-impl Line {
+impl Outbox {
     pub(super) fn backlog(&self) -> MutexGuard<'_, Backlog> {
         self.backlog.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Adds an event that is in the row store under `key` to the in-memory indexes.
-    fn index(&self, notes: &mut Notes, key: Bytes, event: &Event) {
+    fn index(&self, pending: &mut PendingIndex, key: Bytes, event: &Event) {
         let entry = Entry {
-            place: Place::of(event),
+            position: ChangePosition::of(event),
             time_ms: event.time_ms,
         };
-        notes.wait(&self.webhook.name, entry.place, number_of(&key));
+        pending.wait(&self.webhook.name, entry.position, number_of(&key));
         self.backlog().insert(&event.bucket, key, entry);
         self.enqueued.notify_one();
     }
@@ -383,7 +395,7 @@ impl Line {
     }
 }
 
-impl Waiting {
+impl StoredEvent {
     /// The body of the request to the webhook.
     pub(super) fn message(&self, region: &str) -> String {
         self.event
@@ -391,10 +403,10 @@ impl Waiting {
     }
 }
 
-impl Noted {
-    /// Nobody is to be told.
-    pub fn nobody() -> Self {
-        Noted(None)
+impl ChangeGuard {
+    /// A guard for a change that causes no notification.
+    pub fn none() -> Self {
+        ChangeGuard(None)
     }
 
     /// Sets the ID of the version that the change has created.
@@ -405,14 +417,14 @@ impl Noted {
         self
     }
 
-    /// The change was made, and this is its place in the order of changes of its object.
+    /// Reports that the change was made under this stamp, which orders it among the changes of its object.
     pub fn made(mut self, stamp: Stamp) {
         if let Some((queue, number, expected)) = self.0.take() {
             queue.settle(number, expected, Some(stamp));
         }
     }
 
-    /// The change was not made, and will not be.
+    /// Reports that the change was not made, and never will be.
     pub fn not_made(mut self) {
         if let Some((queue, number, expected)) = self.0.take() {
             queue.settle(number, expected, None);
@@ -420,7 +432,7 @@ impl Noted {
     }
 }
 
-impl Drop for Noted {
+impl Drop for ChangeGuard {
     fn drop(&mut self) {
         if let Some((queue, number, expected)) = self.0.take() {
             queue.leave_unsettled(number, expected);
@@ -430,7 +442,7 @@ impl Drop for Noted {
 
 fn json(value: &impl Serialize) -> Bytes {
     serde_json::to_vec(value)
-        .expect("events have only texts as keys")
+        .expect("events have only strings as keys")
         .into()
 }
 
@@ -440,8 +452,8 @@ fn expected_key(number: u64) -> Bytes {
 
 /// The keys of one webhook sort in the order in which the changes were made.
 fn waiting_key(name: &str, made: Stamp, number: u64) -> Bytes {
-    let place = [made.time, made.by.0, number].map(u64::to_be_bytes);
-    [&[EVENTS, WAITING][..], name.as_bytes(), &[0], place.as_flattened()]
+    let position = [made.time, made.by.0, number].map(u64::to_be_bytes);
+    [&[EVENTS, WAITING][..], name.as_bytes(), &[0], position.as_flattened()]
         .concat()
         .into()
 }

@@ -14,9 +14,9 @@ use tokio::sync::Semaphore;
 use trellis_env::Env;
 
 use super::Webhook;
+use super::barriers::{Barriers, Nodes, Peers};
 use super::http::Connection;
-use super::queue::{Line, Queue, Queued};
-use super::turns::{Nodes, Peers, Turns};
+use super::queue::{Outbox, Queue, Queued};
 
 /// Concurrent requests for one bucket. The events of one key are sent sequentially.
 const LANES: u64 = 8;
@@ -55,7 +55,7 @@ pub struct Sender {
 /// The state that the delivery tasks of one webhook share.
 struct Delivery<'a> {
     queue: &'a Queue,
-    line: &'a Line,
+    outbox: &'a Outbox,
     region: &'a str,
     progress: &'a dyn Progress,
     peers: Peers,
@@ -92,28 +92,28 @@ impl Sender {
 
     /// Runs until the node stops.
     pub async fn run(self) {
-        join_all(self.queue.lines().map(|line| self.serve(line))).await;
+        join_all(self.queue.outboxes().map(|outbox| self.serve(outbox))).await;
     }
 
-    async fn serve(&self, line: &Line) {
+    async fn serve(&self, outbox: &Outbox) {
         let delivery = Delivery {
             queue: &self.queue,
-            line,
+            outbox,
             region: &self.region,
             progress: &*self.progress,
             peers: Peers::new(self.nodes.clone()),
-            healthy: Pool::new(&self.queue.env, &line.webhook, HEALTHY_CONNECTIONS),
-            retries: Pool::new(&self.queue.env, &line.webhook, RETRY_CONNECTIONS),
+            healthy: Pool::new(&self.queue.env, &outbox.webhook, HEALTHY_CONNECTIONS),
+            retries: Pool::new(&self.queue.env, &outbox.webhook, RETRY_CONNECTIONS),
         };
         let mut tasks = FuturesUnordered::new();
         loop {
-            let buckets = line.backlog().take_unassigned();
+            let buckets = outbox.backlog().take_unassigned();
             for bucket in buckets {
                 tasks.push(delivery.drain(bucket));
             }
             tokio::select! {
                 biased;
-                () = line.enqueued.notified() => {}
+                () = outbox.enqueued.notified() => {}
                 Some(()) = tasks.next() => {}
             }
         }
@@ -123,11 +123,11 @@ impl Sender {
 impl Delivery<'_> {
     /// Delivers the events of a bucket until it has none left.
     async fn drain(&self, bucket: String) {
-        let mut turns = Turns::new(&self.peers);
+        let mut barriers = Barriers::new(&self.peers);
         let (mut pool, mut backoff, mut poll) = (&self.healthy, BACKOFF_MIN, POLL_MIN);
         self.progress.started();
-        while !self.line.backlog().finish(&bucket) {
-            match self.attempt(&bucket, pool, &mut turns).await {
+        while !self.outbox.backlog().finish(&bucket) {
+            match self.attempt(&bucket, pool, &mut barriers).await {
                 Attempt::Delivered => {
                     self.record(&bucket, None);
                     (pool, backoff, poll) = (&self.healthy, BACKOFF_MIN, POLL_MIN);
@@ -141,7 +141,7 @@ impl Delivery<'_> {
                     poll = (poll * 2).min(POLL_MAX);
                 }
                 Attempt::Failed(problem) => {
-                    self.progress.failed(&self.line.webhook.name, &bucket, &problem);
+                    self.progress.failed(&self.outbox.webhook.name, &bucket, &problem);
                     self.record(&bucket, Some(problem));
                     self.sleep(&bucket, backoff).await;
                     (pool, backoff, poll) = (&self.retries, (backoff * 2).min(BACKOFF_MAX), POLL_MIN);
@@ -151,13 +151,15 @@ impl Delivery<'_> {
         self.progress.finished();
     }
 
-    async fn attempt(&self, bucket: &str, pool: &Pool, turns: &mut Turns<'_>) -> Attempt {
+    async fn attempt(&self, bucket: &str, pool: &Pool, barriers: &mut Barriers<'_>) -> Attempt {
         let _permit = pool.batches.acquire().await;
-        let batch = match self.queue.batch(self.line, bucket) {
+        let batch = match self.queue.batch(self.outbox, bucket) {
             Ok(batch) => batch,
             Err(error) => return Attempt::Failed(format!("cannot read the event queue: {error}")),
         };
-        let ready = turns.come(self.queue, &self.line.webhook.name, batch).await;
+        let ready = barriers
+            .ready_events(self.queue, &self.outbox.webhook.name, batch)
+            .await;
         if ready.is_empty() {
             return Attempt::Blocked;
         }
@@ -174,7 +176,7 @@ impl Delivery<'_> {
         let (mut delivered, mut result) = (Vec::new(), Ok(()));
         for queued in events {
             // An operator may have dropped the event since the batch was read.
-            if !self.line.contains(bucket, &queued.key) {
+            if !self.outbox.contains(bucket, &queued.key) {
                 continue;
             }
             result = pool.post(queued.waiting.message(self.region).into()).await;
@@ -185,7 +187,7 @@ impl Delivery<'_> {
             self.progress.delivered();
         }
         if !delivered.is_empty() {
-            let removed = self.queue.remove(self.line, bucket, &delivered);
+            let removed = self.queue.remove(self.outbox, bucket, &delivered);
             removed.map_err(|error| format!("cannot update the event queue: {error}"))?;
         }
         result
@@ -193,12 +195,12 @@ impl Delivery<'_> {
 
     fn record(&self, bucket: &str, problem: Option<String>) {
         let now_ms = self.queue.env.clock.wall_us() / 1000;
-        self.line.record_attempt(bucket, problem, now_ms);
+        self.outbox.record_attempt(bucket, problem, now_ms);
     }
 
     /// Sleeps, but returns early if an operator drops events of the bucket.
     async fn sleep(&self, bucket: &str, duration: Duration) {
-        let retry_now = self.line.backlog().get(bucket).map(|bucket| bucket.retry_now.clone());
+        let retry_now = self.outbox.backlog().get(bucket).map(|bucket| bucket.retry_now.clone());
         if let Some(retry_now) = retry_now {
             let _ = self.queue.env.timeout(duration, retry_now.notified()).await;
         }

@@ -1,4 +1,4 @@
-//! How much the disks of a node hold at all, beside what it is said to offer.
+//! Compares a configured capacity with the actual size of the disks.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -6,11 +6,12 @@ use std::path::Path;
 use rustix::fs::{stat, statvfs};
 use trellis_env::size::written;
 
-/// What a node may offer above what its disks hold before anybody is warned, as a part of it: a quarter. Disks are sold with
-/// more than a file system leaves.
-const EXCESS_MIN_PART: u64 = 4;
+/// A capacity may exceed the disk size by 1/N without a warning, because a disk's nominal size is larger than its file
+/// system.
+const EXCESS_TOLERANCE_DIVISOR: u64 = 4;
 
-/// What the file systems hold that these folders are on, each counted once; nothing where one cannot be asked.
+/// The total size of the file systems that contain these directories, each counted once. Returns `None` if a size is
+/// unavailable.
 pub fn total_bytes<'a>(folders: impl IntoIterator<Item = &'a Path>) -> Option<u64> {
     let mut disks = BTreeMap::new();
     for folder in folders {
@@ -20,9 +21,9 @@ pub fn total_bytes<'a>(folders: impl IntoIterator<Item = &'a Path>) -> Option<u6
     Some(disks.into_values().fold(0, u64::saturating_add)).filter(|bytes| *bytes > 0)
 }
 
-/// What to say of `what`, which is for so many bytes, if the disks below hold far fewer.
+/// A warning about the setting `what`, if its capacity is far above the size of the disks.
 pub fn excess(what: &str, capacity_bytes: u64, total_bytes: u64) -> Option<String> {
-    let is_far_above = capacity_bytes > total_bytes.saturating_add(total_bytes / EXCESS_MIN_PART);
+    let is_far_above = capacity_bytes > total_bytes.saturating_add(total_bytes / EXCESS_TOLERANCE_DIVISOR);
     is_far_above.then(|| {
         format!(
             "{what} is set to {}, but the size of its disk is only {}. Data is distributed by capacity, so the disk \

@@ -1,8 +1,8 @@
-//! The data folder of a node: its lock, its identity, its disk, the layout it began with.
+//! A node's data directory: its lock, its identity and the locations of its files.
 //!
-//! A node *is* its key and its disk: a folder that lost its content comes back as another node, because what it had
-//! promised is gone. So a production node never initialises a folder by itself: a disk that is not mounted must not
-//! look like a new node.
+//! A node is identified by its key and its disk ID. A directory that has lost its contents must return as a different
+//! node, because the promises of the old node are lost. A production node therefore never initialises a directory
+//! automatically: an unmounted disk must not be mistaken for a new node.
 
 pub mod disk_size;
 #[cfg(feature = "schema")]
@@ -22,22 +22,22 @@ use trellis_link::{Identity, PeerId};
 use trellis_s3api::object::{hex, unhex};
 use trellis_spec::layout::Member;
 use trellis_spec::quorum::NodeId;
-use trellis_storage::disks::claim::{DEFAULT_FOLDER, LOST_AND_FOUND};
+use trellis_storage::disks::claim::{DEFAULT_BLOCK_DIR, LOST_AND_FOUND};
 use trellis_storage::{DataFolder, OpenError};
 
 pub const IDENTITY_FILE: &str = "node.key";
 const DISK_FILE: &str = "disk-id";
-/// There since rows were kept for the first time.
+/// A marker that is created when the row store is first opened.
 const ROWS_BEGAN_FILE: &str = "rows-began";
 pub const LOG_FOLDER: &str = "log";
 pub(crate) const PEERS_FILE: &str = "peers";
 pub(crate) const CONTACTS_FILE: &str = "contacts.json";
 pub const ROWS_FOLDER: &str = "rows";
-/// What may lie in a folder that becomes a node's: what a new file system has in it, the folder for blocks, where a disk may
-/// be mounted already, and what is left of a node whose making was cut short.
-const BEFORE_A_NODE: [&str; 9] = [
+/// The entries that may exist in a directory before it is initialised: `lost+found` of a new file system, the block
+/// directory, on which a disk may already be mounted, and the leftovers of an interrupted initialisation.
+const UNINITIALISED_ENTRIES: [&str; 9] = [
     LOST_AND_FOUND,
-    DEFAULT_FOLDER,
+    DEFAULT_BLOCK_DIR,
     "lock",
     "format",
     "format.new",
@@ -46,72 +46,72 @@ const BEFORE_A_NODE: [&str; 9] = [
     IDENTITY_FILE,
     "node.new",
 ];
-/// Objects lie in the folder as they are: only the node's user may look.
+/// Only the node's user has access, because the directory can contain unencrypted objects.
 pub const FOLDER_MODE: u32 = 0o700;
 
-/// What a configuration calls a node: its public key and the id of its disk.
+/// A node's ID, as configurations and commands show it: its public key and its disk ID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct NodeName {
-    /// Its identity on the network.
+    /// The public key, which identifies the node on the network.
     pub key: PeerId,
-    /// Minted when its data folder was initialised.
+    /// A random ID, generated when the data directory was initialised.
     pub disk: [u8; 16],
 }
 
-/// A text that names no node.
+/// The error for a malformed node ID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a node ID consists of 64 hexadecimal digits, a hyphen and 32 more digits, as printed by `trellis node id`")]
 pub struct NotANodeName;
 
-/// The data folder of a node, locked for this process.
+/// A node's data directory, locked for this process.
 #[derive(Debug)]
 pub struct NodeFolder {
     /// The lock, held until this is dropped.
     pub folder: DataFolder,
     /// The node's key pair.
     pub identity: Identity,
-    /// Minted when the folder was initialised.
+    /// The disk ID, generated when the directory was initialised.
     pub disk: [u8; 16],
 }
 
-/// Why a data folder cannot be used. Nothing was changed.
+/// The reason why a data directory cannot be used. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum FolderError {
-    /// It is locked, damaged, too new or unreadable.
+    /// The directory is locked, corrupt, too new or unreadable.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// A small file in it cannot be used.
+    /// A metadata file in the directory cannot be used.
     #[error(transparent)]
     File(#[from] SecretFileError),
-    /// There is no node in the folder.
+    /// The directory contains no node.
     #[error(
         "{0} is not the data directory of a node; check that its disk is mounted. To create a new node there, run \
          `trellis node init --data {0}`"
     )]
     NotInitialised(PathBuf),
-    /// There is no node in the folder, and something else is.
+    /// The directory contains no node, but other files.
     #[error(
         "{folder} is not the data directory of a node, and contains other files, such as {found}. Check that the path \
          is correct and that its disk is mounted. To create a new node, specify a directory that is empty or does not \
          exist: `trellis node init --data DIR`"
     )]
     Occupied {
-        /// The folder.
+        /// The directory.
         folder: PathBuf,
-        /// One of the things in it.
+        /// The name of one of those files.
         found: String,
     },
-    /// A cluster was to be made where a node is.
+    /// The directory for a new test cluster already contains a node.
     #[error("{0} is the data directory of a node; a test cluster needs a separate directory")]
     HasNode(PathBuf),
-    /// There are rows, but not all of what makes a node.
+    /// The directory contains rows, but the node's key or disk ID is missing.
     #[error(
         "{0} contains the rows of a node, but {IDENTITY_FILE} or {DISK_FILE} is missing; restore these two files from \
          a backup, and leave the other files unchanged. If there is no backup, create a new node in an empty directory"
     )]
     Incomplete(PathBuf),
-    /// Rows were kept here, and are gone.
+    /// The node had a row store, which is now missing.
     #[error(
         "the rows of the node in {folder} are missing: {rows} contains no log segment. The node does not start, \
          because it could undo acknowledged writes. If a disk belongs there, mount it. Otherwise, in a cluster, \
@@ -119,12 +119,12 @@ pub enum FolderError {
          empty data directory. On a single node, run `trellis salvage` to see what is lost and to recover the rest"
     )]
     RowsGone {
-        /// The data folder.
+        /// The data directory.
         folder: PathBuf,
-        /// Where rows are kept.
+        /// The directory of the commit log.
         rows: PathBuf,
     },
-    /// The first layout of the configuration is not the one that the node began with.
+    /// The configured initial layout differs from the one that the node first started with.
     #[error(
         "the initial layout in the configuration differs from the one that the node in {folder} first started with. \
          That layout identifies the cluster and can no longer change, because data is already stored or another node \
@@ -134,9 +134,9 @@ pub enum FolderError {
          without a role). The number of partitions cannot be changed"
     )]
     OtherLayout {
-        /// The data folder.
+        /// The data directory.
         folder: PathBuf,
-        /// What to write instead, if that is known.
+        /// A description of the differences, or empty if they are unknown.
         differences: String,
     },
     /// The cluster secret is not the one that the data was written with.
@@ -165,7 +165,7 @@ pub enum FolderError {
 }
 
 impl NodeFolder {
-    /// Opens the folder of a node.
+    /// Opens the data directory of an existing node.
     pub fn open(path: &Path) -> Result<Self, FolderError> {
         read_name(path)?;
         let folder = DataFolder::open(path)?;
@@ -176,11 +176,11 @@ impl NodeFolder {
         Ok(opened)
     }
 
-    /// Opens the folder of a node; makes a new node in an empty one.
+    /// Opens a data directory, and creates a new node if the directory is empty or does not exist.
     pub fn open_or_create(path: &Path, env: &Env) -> Result<Self, FolderError> {
         match read_name(path) {
             Ok(_) | Err(FolderError::NotInitialised(_)) => {}
-            Err(unfit) => return Err(unfit),
+            Err(error) => return Err(error),
         }
         let is_new = !path.exists();
         let folder = DataFolder::open(path)?;
@@ -197,7 +197,7 @@ impl NodeFolder {
         Ok(opened)
     }
 
-    /// What a configuration calls the node.
+    /// The node's ID.
     pub fn name(&self) -> NodeName {
         NodeName {
             key: self.identity.peer_id(),
@@ -205,7 +205,7 @@ impl NodeFolder {
         }
     }
 
-    /// From now on rows are kept here.
+    /// Records that the node has a row store, so that [`check_rows`] can detect its loss.
     pub fn rows_began(&self) -> Result<(), FolderError> {
         let path = self.folder.path().join(ROWS_BEGAN_FILE);
         match path.exists() {
@@ -217,36 +217,36 @@ impl NodeFolder {
         }
     }
 
-    /// Where rows are kept.
+    /// The directory of the row store.
     pub fn rows(&self) -> PathBuf {
         self.folder.path().join(ROWS_FOLDER)
     }
 
-    /// Where the log of the rows is.
+    /// The directory of the commit log.
     pub fn log(&self) -> PathBuf {
         self.rows().join(LOG_FOLDER)
     }
 
-    /// Where it is written down how far peers were.
+    /// The file that records the commit positions of peers.
     pub fn peers(&self) -> PathBuf {
         self.folder.path().join(PEERS_FILE)
     }
 
-    /// Where it is written down where other nodes are.
+    /// The file that stores the addresses of other nodes.
     pub fn contacts(&self) -> PathBuf {
         self.folder.path().join(CONTACTS_FILE)
     }
 }
 
 impl NodeName {
-    /// Any name, for property tests.
+    /// An arbitrary node ID, for property tests.
     #[doc(hidden)]
     pub fn arbitrary(choices: &mut Choices) -> Self {
         let (key, disk) = choices.any();
         Self { key: PeerId(key), disk }
     }
 
-    /// What a configuration calls a member of a layout.
+    /// The node ID of a member of a layout.
     pub fn of(member: &Member) -> Self {
         NodeName {
             key: PeerId(member.key),
@@ -254,13 +254,13 @@ impl NodeName {
         }
     }
 
-    /// Its identity in protocols.
+    /// The short ID that the protocols use.
     pub fn id(&self) -> NodeId {
         Member::derive_id(&self.key.0, &self.disk)
     }
 }
 
-/// The name of the node in a folder, whether it runs or not.
+/// Reads the ID of the node in a data directory, even while that node is running.
 pub fn read_name(path: &Path) -> Result<NodeName, FolderError> {
     let disk = read_disk(path)?;
     let identity = Identity::load(&path.join(IDENTITY_FILE))?;
@@ -269,22 +269,22 @@ pub fn read_name(path: &Path) -> Result<NodeName, FolderError> {
             key: identity.peer_id(),
             disk,
         }),
-        None => Err(without_node(path)),
+        None => Err(missing_node_error(path)),
     }
 }
 
-/// Where a node keeps its rows.
+/// The directory of the row store in the data directory `data`.
 pub fn rows_of(data: &Path) -> PathBuf {
     data.join(ROWS_FOLDER)
 }
 
-/// Refuses to begin again where rows were kept: an emptied row store must not look like that of a new node.
+/// Fails if the node has lost its row store, which must not be mistaken for the empty store of a new node.
 pub fn check_rows(folder: &Path) -> Result<(), FolderError> {
     let log = folder.join(ROWS_FOLDER).join(LOG_FOLDER);
     let is_empty = match fs::read_dir(&log) {
         Ok(mut entries) => entries.next().is_none(),
         Err(error) if error.kind() == io::ErrorKind::NotFound => true,
-        // The row store will say why.
+        // Opening the row store will report the error.
         Err(_) => false,
     };
     match is_empty && folder.join(ROWS_BEGAN_FILE).exists() {
@@ -309,7 +309,7 @@ pub fn check_may_generate_secret(folder: &Path) -> Result<(), FolderError> {
     }
 }
 
-/// Refuses the data folder of a node, as a place for the folders of several.
+/// Fails if this directory, which is to hold the data directories of several nodes, is itself a data directory.
 pub fn check_no_node(folder: &Path) -> Result<(), FolderError> {
     match folder.join(IDENTITY_FILE).exists() {
         true => Err(FolderError::HasNode(folder.to_owned())),
@@ -317,8 +317,8 @@ pub fn check_no_node(folder: &Path) -> Result<(), FolderError> {
     }
 }
 
-/// What a folder is in which there is no whole node: may one be made there?
-fn without_node(path: &Path) -> FolderError {
+/// The error for a directory without a complete node. Only `NotInitialised` allows a node to be created there.
+fn missing_node_error(path: &Path) -> FolderError {
     let folder = path.to_owned();
     if path.join(ROWS_FOLDER).exists() {
         return FolderError::Incomplete(folder);
@@ -330,7 +330,7 @@ fn without_node(path: &Path) -> FolderError {
     }
 }
 
-/// Something that was not there for the sake of a node.
+/// The name of an entry that is not expected in an uninitialised data directory, if there is one.
 fn find_other_file(folder: &Path) -> io::Result<Option<String>> {
     let entries = match fs::read_dir(folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -338,7 +338,7 @@ fn find_other_file(folder: &Path) -> io::Result<Option<String>> {
     };
     for entry in entries {
         let name = entry?.file_name();
-        if BEFORE_A_NODE.iter().all(|known| name != *known) {
+        if UNINITIALISED_ENTRIES.iter().all(|known| name != *known) {
             return Ok(Some(name.to_string_lossy().into_owned()));
         }
     }

@@ -11,7 +11,7 @@ use crate::coordinator::Coordinator;
 use crate::coordinator::items::{ItemClient, ItemError};
 use crate::coordinator::routing::place::{Spread, Target};
 use crate::coordinator::rows::operations::ClusterError;
-use crate::replica::fencing::Refused;
+use crate::replica::fencing::ReplicaError;
 
 /// The number of items that are purged concurrently.
 const CONCURRENT_PURGES: usize = 16;
@@ -20,15 +20,15 @@ const CONCURRENT_PURGES: usize = 16;
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Stopped {
     #[error(transparent)]
-    Replica(#[from] Refused),
+    Replica(#[from] ReplicaError),
     #[error(transparent)]
     Item(#[from] ItemError),
     #[error(transparent)]
     Cluster(#[from] ClusterError),
 }
 
-/// Purges the items of a partition that have only tombstones from before this time, and adds their number to `purged`. It
-/// needs only a quorum.
+/// Purges the items of a partition that have only tombstones from before `before_ms`, and adds their number to
+/// `purged`. It needs only a quorum.
 #[boxed]
 pub(super) async fn collect(
     coordinator: &Coordinator,
@@ -63,6 +63,6 @@ pub(super) async fn collect(
             Some(next) => from = next,
             None => return Ok(()),
         }
-        coordinator.rest(1).await;
+        coordinator.throttle_steps(1).await;
     }
 }

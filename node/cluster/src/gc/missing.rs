@@ -1,13 +1,14 @@
 //! Finds the objects whose rows a forced layout has lost, from the references of their surviving blocks.
 //!
-//! A deleted object leaves a tombstone, so a reference to a key without any row shows a loss. An interrupted upload of a new key
-//! looks the same, and an object without surviving blocks leaves no evidence. The findings are only reported, and decide nothing.
+//! A deleted object leaves a tombstone, so a reference to a key without any row shows a loss. An interrupted upload of
+//! a new key looks the same, and an object without surviving blocks leaves no evidence. The findings are only reported,
+//! and decide nothing.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use trellis_env::boxed;
-use trellis_spec::listing::Counted;
+use trellis_spec::listing::ReplyFilter;
 use trellis_spec::register::{Fetch, OpId};
 use trellis_spec::row::{Address, BucketId, BucketState, Placement, Row, VersionedKey, successor};
 use trellis_spec::version::RowId;
@@ -31,7 +32,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(2);
 pub async fn find_missing_keys(coordinator: &Coordinator) -> Result<(), String> {
     let (mut from, mut checked) = (None, BTreeSet::new());
     loop {
-        let page = coordinator.replica.keeper().references().walk(from, PAGE_ROWS);
+        let page = coordinator.replica.block_store().references().walk(from, PAGE_ROWS);
         let page = page.map_err(|error| error.to_string())?;
         for (_, reference) in page.found {
             let (owner, until_us) = (reference.owner, reference.until);
@@ -42,7 +43,7 @@ pub async fn find_missing_keys(coordinator: &Coordinator) -> Result<(), String> 
             let is_part = matches!(owner.placement, Placement::Upload(_));
             let identity = (owner.placement, (!is_part).then(|| owner.key.clone()));
             if may_be_missing(coordinator, &owner, until_us) && checked.insert(identity) {
-                coordinator.rest(1 + u64::from(is_part)).await;
+                coordinator.throttle_steps(1 + u64::from(is_part)).await;
                 // The search can take hours, so an outage must not restart it.
                 while let Err(error) = record_if_missing(coordinator, &owner).await {
                     coordinator.replica.repairs().recovery.failed(&error);
@@ -50,7 +51,7 @@ pub async fn find_missing_keys(coordinator: &Coordinator) -> Result<(), String> 
                 }
             }
         }
-        coordinator.rest(1).await;
+        coordinator.throttle_steps(1).await;
         from = page.next;
         if from.is_none() {
             return Ok(());
@@ -58,7 +59,8 @@ pub async fn find_missing_keys(coordinator: &Coordinator) -> Result<(), String> 
     }
 }
 
-/// Preserves the evidence in a reference that garbage collection is about to drop before [`find_missing_keys`] may have seen it.
+/// Preserves the evidence in a reference that garbage collection is about to drop before [`find_missing_keys`] may have
+/// seen it.
 #[boxed]
 pub(super) async fn record_before_drop(
     coordinator: &Coordinator,
@@ -79,7 +81,7 @@ pub async fn recheck_missing_keys(coordinator: &Coordinator) {
     loop {
         let keys = losses.missing_keys(last.as_ref(), PAGE_ROWS);
         for key in &keys {
-            coordinator.rest(READS_PER_KEY).await;
+            coordinator.throttle_steps(READS_PER_KEY).await;
             if is_missing(coordinator, key).await == Ok(false) {
                 losses.remove_missing_key(key);
             }
@@ -121,12 +123,12 @@ async fn record_if_missing(coordinator: &Coordinator, owner: &Address) -> Result
         return Ok(());
     };
     // An error matters only if the bucket still exists.
-    let lacks_owner = is_unwritten(coordinator, owner).await;
-    if lacks_owner == Ok(false) {
+    let is_owner_missing = is_unwritten(coordinator, owner).await;
+    if is_owner_missing == Ok(false) {
         return Ok(());
     }
-    coordinator.rest(READS_PER_KEY).await;
-    if is_missing(coordinator, &key).await? && lacks_owner? {
+    coordinator.throttle_steps(READS_PER_KEY).await;
+    if is_missing(coordinator, &key).await? && is_owner_missing? {
         losses.add_missing_key(&key);
     }
     Ok(())
@@ -174,7 +176,7 @@ async fn has_versions(coordinator: &Coordinator, key: &VersionedKey) -> Result<b
         gate: None,
     };
     loop {
-        let page = coordinator.list_as_it_is(&span, Counted::All).await?.page;
+        let page = coordinator.list_as_it_is(&span, ReplyFilter::All).await?.page;
         let is_found = page.live().next().is_some();
         match page.bound {
             Some(bound) if !is_found => span.from = bound,

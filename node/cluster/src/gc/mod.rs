@@ -1,4 +1,7 @@
-//! Garbage collection: blocks that nothing refers to, and old tombstones.
+//! Garbage collection of unreferenced blocks and old tombstones.
+//!
+//! These workers only select candidates and set the rate. The rules in `trellis_spec` decide whether a deletion is
+//! safe.
 
 pub mod blocks;
 pub mod items;

@@ -1,7 +1,7 @@
 //! When a node exchanges layouts, and with which peers.
 //!
-//! In a small cluster, every round includes all peers. In a large cluster that is so only after a new layout; other rounds
-//! include a few random peers, through which sync announcements spread epidemically.
+//! In a small cluster, every round includes all peers. In a large cluster that is so only after a new layout; other
+//! rounds include a few random peers, through which sync announcements spread epidemically.
 //!
 //! The rounds also record which peers are reachable ([`crate::inventory::contact`]). A large cluster takes that from
 //! the state of its connections, which needs no messages.
@@ -19,9 +19,10 @@ use crate::coordinator::Coordinator;
 use crate::coordinator::quorum::calls::Calls;
 
 /// Changes within this time are sent together, because a transition has many.
-const GATHER: Duration = Duration::from_millis(20);
-/// The same for the sync announcements of a large cluster, in which hundreds of nodes produce them concurrently.
-const GATHER_LARGE: Duration = Duration::from_millis(200);
+const BATCH_DELAY: Duration = Duration::from_millis(20);
+/// The batching delay for the sync announcements of a large cluster, in which hundreds of nodes produce them
+/// concurrently.
+const BATCH_DELAY_LARGE: Duration = Duration::from_millis(200);
 
 /// Exchanges layouts with other nodes, after each change and periodically. Never returns.
 #[boxed]
@@ -42,7 +43,9 @@ pub async fn gossip_layouts(coordinator: Arc<Coordinator>) {
         pushed = newest;
         if env.timeout(pause, changes.changed()).await.is_ok() {
             let is_urgent = !is_large || layouts.now().newest() != pushed;
-            env.clock.sleep(if is_urgent { GATHER } else { GATHER_LARGE }).await;
+            env.clock
+                .sleep(if is_urgent { BATCH_DELAY } else { BATCH_DELAY_LARGE })
+                .await;
         }
     }
 }
@@ -50,12 +53,12 @@ pub async fn gossip_layouts(coordinator: Arc<Coordinator>) {
 /// Records the peers of a large cluster that are not connected, and selects those for one round: the peers that are
 /// connected again, and all or a sample of the others.
 fn select(coordinator: &Coordinator, has_new_layout: bool) -> Vec<NodeId> {
-    let away = coordinator.replica.repairs().contact.away(|_| true);
+    let unreachable = coordinator.replica.repairs().contact.away(|_| true);
     let (mut selected, mut others) = (Vec::new(), Vec::new());
     for node in coordinator.calls.gossip_peers() {
         if coordinator.round_trip_to(node).is_none() {
             coordinator.calls.note_contact(node, false);
-        } else if has_new_layout || away.contains(&node) {
+        } else if has_new_layout || unreachable.contains(&node) {
             selected.push(node);
         } else {
             others.push(node);
@@ -68,7 +71,7 @@ fn select(coordinator: &Coordinator, has_new_layout: bool) -> Vec<NodeId> {
 impl Calls {
     /// Members of retired layouts do not count, so that replacing nodes does not make a cluster large.
     pub(super) fn is_large_cluster(&self) -> bool {
-        fanout::is_large(self.layouts().now().peer_count().max(self.met().len()))
+        fanout::is_large(self.layouts().now().peer_count().max(self.known_nodes().len()))
     }
 
     /// The other nodes that any layout names or that are known otherwise.
@@ -79,7 +82,7 @@ impl Calls {
             .knowledge
             .since(LayoutVersion::default())
             .flat_map(|layout| layout.members.iter().map(|member| member.id))
-            .chain(self.met())
+            .chain(self.known_nodes())
             .filter(|node| *node != known.peer.me)
             .collect();
         nodes.sort();

@@ -1,7 +1,7 @@
-//! How nodes are, as they tell each other for their operators, and that they missed something.
+//! The messages by which nodes query each other's condition for status reports, and report missed writes.
 //!
-//! It travels as JSON, so that later versions may say more: what is not known is skipped. Nodes of link version 7 do not know
-//! these messages, and are not asked.
+//! They are JSON, so that later versions can add fields, which older versions ignore. Nodes with link version 7 do not
+//! support these messages, and are not queried.
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -14,134 +14,138 @@ use trellis_spec::row::VersionedKey;
 use trellis_storage::FOLDER_FORMAT;
 
 use crate::coordinator::quorum::calls::Calls;
-use crate::inventory::disks::{DiskSeen, DiskState};
-use crate::inventory::evidence::mine;
-use crate::inventory::workers::WorkSeen;
+use crate::inventory::disks::{DiskReport, DiskState};
+use crate::inventory::evidence::assigned_partitions;
+use crate::inventory::workers::WorkProgress;
 use crate::replica::Replica;
 
-/// What a node asks another. The answer is always how that one is.
+/// A status request to another node. The reply is that node's [`Condition`], unless noted otherwise.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Inquiry {
-    /// How are you?
+    /// A query for the node's condition.
     Condition,
-    /// You missed writes to these partitions: compare them.
+    /// A notification that the node has missed writes to these partitions, and must repair them.
     Missed(Vec<Partition>),
-    /// Which references have their data nowhere, from this one on? That has an answer of its own ([`super::lost`]).
+    /// A query for the references to lost blocks, from this index on, which has a separate reply ([`super::lost`]).
     Lost(u64),
     /// A query for the node's traffic history, which has a separate reply ([`super::traffic`]).
     Traffic,
-    /// A query for the keys that the node has recorded as missing after this one, which has a separate reply ([`super::missing`]).
+    /// A query for the keys that the node has recorded as missing after this one, which has a separate reply
+    /// ([`super::missing`]).
     MissingKeys(Option<VersionedKey>),
 }
 
-/// How a node is.
+/// The condition of a node, as reported by that node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Condition {
-    /// Partitions that it has not compared since it started.
+    /// The partitions that it has not compared with other replicas since it started.
     pub uncompared: Vec<Partition>,
-    /// Those in which copies are missing for which it has no room.
+    /// The partitions whose missing data it has no space for.
     pub without_room: Vec<Partition>,
-    /// Its row store has closed itself after an error: why.
+    /// The error after which its row store has closed, if any.
     pub closed: Option<String>,
     /// Its disks.
-    pub disks: Vec<DiskSeen>,
-    /// The newest format of rows that its program reads. Nodes that do not say it read format 3.
+    pub disks: Vec<DiskReport>,
+    /// The newest row format that its binary can read. A node that omits this field reads format 3.
     pub reads_format: Option<u32>,
-    /// The format that its data folder has.
+    /// The format of its data directory.
     pub folder_format: Option<u32>,
-    /// What it does in the background that takes a while.
-    pub work: Vec<WorkSeen>,
+    /// Its long-running background work.
+    pub work: Vec<WorkProgress>,
 }
 
 impl Condition {
-    /// Is some disk of the node so?
+    /// Whether any disk of the node is in this state.
     pub fn is(&self, state: DiskState) -> bool {
         self.disks.iter().any(|disk| disk.state == state)
     }
 }
 
-/// What came of asking a node.
+/// The result of querying a node for its condition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Told {
-    /// How it is.
+pub enum ConditionReply {
+    /// The node reported its condition.
     Condition(Condition),
-    /// It runs a version that does not know the question.
+    /// The node runs a version that does not support the query.
     Unknown,
-    /// There was no answer in time.
+    /// The node did not reply in time.
     Nothing,
 }
 
-impl Told {
-    /// How the node is, if it said so.
+impl ConditionReply {
+    /// The node's condition, if it was reported.
     pub fn condition(&self) -> Option<&Condition> {
         match self {
-            Told::Condition(condition) => Some(condition),
-            Told::Unknown | Told::Nothing => None,
+            ConditionReply::Condition(condition) => Some(condition),
+            ConditionReply::Unknown | ConditionReply::Nothing => None,
         }
     }
 }
 
 impl Replica {
-    /// Answers an inquiry; nothing if the message is none.
-    pub(crate) async fn answer_inquiry(&self, message: &Message) -> Option<Message> {
-        let asked = message.head.strip_prefix(&[CONDITION])?;
-        // What a later version asks for is answered as if it had asked how this node is.
-        let inquiry = serde_json::from_slice(asked).unwrap_or(Inquiry::Condition);
+    /// The reply to a message, if it is an [`Inquiry`].
+    pub(crate) async fn serve_inquiry(&self, message: &Message) -> Option<Message> {
+        let request = message.head.strip_prefix(&[CONDITION])?;
+        // An unknown inquiry from a later version is treated as a query for the condition.
+        let inquiry = serde_json::from_slice(request).unwrap_or(Inquiry::Condition);
         Some(match inquiry {
             Inquiry::Lost(from) => self.lost_page(from),
             Inquiry::MissingKeys(after) => self.missing_keys_page(after.as_ref()),
             Inquiry::Traffic => self.traffic_reply(),
-            Inquiry::Condition | Inquiry::Missed(_) => written(&self.hear_inquiry(inquiry).await),
+            Inquiry::Condition | Inquiry::Missed(_) => encode_status(&self.handle_inquiry(inquiry).await),
         })
     }
 
-    async fn hear_inquiry(&self, inquiry: Inquiry) -> Condition {
+    async fn handle_inquiry(&self, inquiry: Inquiry) -> Condition {
         if let Inquiry::Missed(partitions) = inquiry {
             self.repairs().missed(&partitions);
         }
         let disks = match &self.disks {
-            Some(look) => look().await,
+            Some(probe) => probe().await,
             None => Vec::new(),
         };
         Condition {
-            uncompared: self.repairs().copies.uncompared(&mine(&self.layouts().now())),
+            uncompared: self
+                .repairs()
+                .copies
+                .uncompared(&assigned_partitions(&self.layouts().now())),
             without_room: self.repairs().copies.without_room(),
             closed: self.cells().check().err().map(|error| error.to_string()),
             disks,
             reads_format: Some(FOLDER_FORMAT),
             folder_format: Some(self.rows_format()),
-            work: self.repairs().workers.under_way(&self.env),
+            work: self.repairs().workers.long_runs(&self.env),
         }
     }
 }
 
 impl Calls {
-    /// Asks a node how it is, once.
-    pub async fn inquire(&self, node: NodeId, inquiry: &Inquiry) -> Told {
+    /// Sends an inquiry to a node, without retries.
+    pub async fn inquire(&self, node: NodeId, inquiry: &Inquiry) -> ConditionReply {
         if node == self.me {
-            return Told::Condition(self.replica.hear_inquiry(inquiry.clone()).await);
+            return ConditionReply::Condition(self.replica.handle_inquiry(inquiry.clone()).await);
         }
-        if !self.tells_how_it_is(node) {
-            return Told::Unknown;
+        if !self.supports_condition(node) {
+            return ConditionReply::Unknown;
         }
-        match self.send_once(node, written(inquiry)).await {
-            Some(answer) => told(&answer).map_or(Told::Unknown, Told::Condition),
-            None => Told::Nothing,
+        match self.send_once(node, encode_status(inquiry)).await {
+            Some(reply) => decode_status(&reply).map_or(ConditionReply::Unknown, ConditionReply::Condition),
+            None => ConditionReply::Nothing,
         }
     }
 }
 
-/// What such a message says, if it is one.
-pub(super) fn told<T: DeserializeOwned>(message: &Message) -> Option<T> {
+/// Decodes a status message. Returns `None` for any other message.
+pub(super) fn decode_status<T: DeserializeOwned>(message: &Message) -> Option<T> {
     serde_json::from_slice(message.head.strip_prefix(&[CONDITION])?).ok()
 }
 
-pub fn written(said: &impl Serialize) -> Message {
+pub fn encode_status(value: &impl Serialize) -> Message {
     let mut head = vec![CONDITION];
-    serde_json::to_writer(&mut head, said).expect("what nodes say of themselves has only texts as keys");
+    serde_json::to_writer(&mut head, value).expect("status messages have only string keys");
     Message {
         head: head.into(),
         body: Bytes::new(),

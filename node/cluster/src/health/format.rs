@@ -1,8 +1,8 @@
-//! What all nodes of the cluster can read.
+//! Determines which row formats all nodes of the cluster can read.
 //!
-//! A row that says more than released programs can read is written only when every member of the cluster runs a program that
-//! reads it. From then on the data folders of the replicas that hold it have a newer format, which older programs refuse.
-//! Where one node has such a folder, that was so, and is not asked again: who is given a part later is looked at then.
+//! A row in a newer format is written only if the binary of every member can read it. The data directories of its
+//! replicas then have that format, and older binaries refuse to open them. Once any node has such a directory, the
+//! check is not repeated. Nodes that receive a role later are checked at that time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -14,22 +14,22 @@ use trellis_spec::layout::{Knowledge, Layout};
 use trellis_spec::quorum::NodeId;
 use trellis_storage::FOLDER_FORMAT;
 
-use super::condition::{Inquiry, Told};
+use super::condition::{ConditionReply, Inquiry};
 use crate::Coordinator;
 use crate::wire::readable_format;
 
-/// What nodes read that do not say it.
+/// The format of nodes that do not report one.
 const FIRST_FORMAT: u32 = 3;
 
-/// A member of the cluster that cannot read what others could write, as far as is known.
+/// A member of the cluster that is not known to be able to read a format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Unready {
+pub struct UnreadyNode {
     node: PeerId,
-    /// It runs an older version; or else it does not answer.
+    /// True if the node runs an older version, false if it does not respond.
     pub is_older: bool,
 }
 
-impl fmt::Display for Unready {
+impl fmt::Display for UnreadyNode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let what = match self.is_older {
             true => "runs an older version",
@@ -52,7 +52,7 @@ pub struct OlderNode {
 impl fmt::Display for OlderNode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (node, is_older) = (self.node, true);
-        Unready { node, is_older }.fmt(f)
+        UnreadyNode { node, is_older }.fmt(f)
     }
 }
 
@@ -60,7 +60,7 @@ impl fmt::Display for OlderNode {
 pub fn older_nodes(coordinator: &Coordinator) -> Vec<OlderNode> {
     let (calls, known) = (&coordinator.calls, coordinator.layouts().now());
     let mut peers: BTreeSet<PeerId> = members(in_use(&known.peer.knowledge)).into_values().collect();
-    peers.extend(calls.met().into_iter().filter_map(|node| calls.peer_of(node)));
+    peers.extend(calls.known_nodes().into_iter().filter_map(|node| calls.peer_of(node)));
     let describe = |node| {
         let readable = readable_format(calls.version_of(node));
         (readable < FOLDER_FORMAT).then(|| OlderNode {
@@ -72,16 +72,17 @@ pub fn older_nodes(coordinator: &Coordinator) -> Vec<OlderNode> {
     peers.into_iter().filter_map(describe).collect()
 }
 
-/// Whether a format can be used without a request from the operator, because it excludes no node that is still being served.
+/// Whether a format can be used without a request from the operator, because it excludes no node that is still being
+/// served.
 pub async fn is_format_harmless(coordinator: &Coordinator, format: u32) -> bool {
     if older_nodes(coordinator).iter().all(|node| node.readable >= format) {
         return nodes_unready_for_format(coordinator, format).await.is_empty();
     }
-    let is_used = |(_, told): &(PeerId, Told)| folder_format(told) >= format;
-    coordinator.calls.replica.rows_format() >= format || ask_members(coordinator).await.iter().any(is_used)
+    let is_used = |(_, reply): &(PeerId, ConditionReply)| folder_format(reply) >= format;
+    coordinator.calls.replica.rows_format() >= format || query_members(coordinator).await.iter().any(is_used)
 }
 
-/// The layouts that some partition needs, and the newest.
+/// The newest layout, and all earlier ones that are still active for some partition.
 pub fn in_use(knowledge: &Knowledge) -> impl Iterator<Item = &Layout> {
     let newest = knowledge.newest();
     let partitions = newest.into_iter().flat_map(Layout::partitions);
@@ -97,70 +98,74 @@ fn members<'l>(layouts: impl Iterator<Item = &'l Layout>) -> Members {
 }
 
 /// The members that cannot read rows of this format or do not respond. Such rows may be written if there are none.
-pub async fn nodes_unready_for_format(coordinator: &Coordinator, format: u32) -> Vec<Unready> {
+pub async fn nodes_unready_for_format(coordinator: &Coordinator, format: u32) -> Vec<UnreadyNode> {
     if coordinator.calls.replica.rows_format() >= format {
         return Vec::new();
     }
-    unready(&ask_members(coordinator).await, format)
+    unready(&query_members(coordinator).await, format)
 }
 
 /// Whether some member may store data of this format.
 pub async fn may_store_format(coordinator: &Coordinator, format: u32) -> bool {
-    let replies = ask_members(coordinator).await;
+    let replies = query_members(coordinator).await;
     let replies = || replies.iter().map(|(_, reply)| reply);
-    let has_older_member = replies().any(|reply| *reply != Told::Nothing && reads_format(reply) < format);
-    replies().any(|reply| folder_format(reply) >= format || (*reply == Told::Nothing && !has_older_member))
+    let has_older_member = replies().any(|reply| *reply != ConditionReply::Nothing && reads_format(reply) < format);
+    replies().any(|reply| folder_format(reply) >= format || (*reply == ConditionReply::Nothing && !has_older_member))
 }
 
 /// The members of the proposed layout `next` that cannot read the formats that the cluster already stores.
-pub async fn nodes_too_old_for_layout(coordinator: &Coordinator, next: &Layout) -> Vec<Unready> {
-    let told = ask_members(coordinator).await;
-    let formats = told.iter().map(|(_, told)| folder_format(told));
+pub async fn nodes_too_old_for_layout(coordinator: &Coordinator, next: &Layout) -> Vec<UnreadyNode> {
+    let replies = query_members(coordinator).await;
+    let formats = replies.iter().map(|(_, reply)| folder_format(reply));
     let used = formats
         .chain([coordinator.calls.replica.rows_format()])
         .max()
         .unwrap_or(FIRST_FORMAT);
-    let told = ask_all(coordinator, members([next].into_iter())).await;
-    let older = told
+    let replies = query_all(coordinator, members([next].into_iter())).await;
+    let older = replies
         .into_iter()
-        .filter(|(_, told)| *told != Told::Nothing && reads_format(told) < used);
-    older.map(|(node, _)| Unready { node, is_older: true }).collect()
+        .filter(|(_, reply)| *reply != ConditionReply::Nothing && reads_format(reply) < used);
+    older.map(|(node, _)| UnreadyNode { node, is_older: true }).collect()
 }
 
-async fn ask_members(coordinator: &Coordinator) -> Vec<(PeerId, Told)> {
+async fn query_members(coordinator: &Coordinator) -> Vec<(PeerId, ConditionReply)> {
     let known = coordinator.layouts().now();
     let knowledge = &known.peer.knowledge;
     let mut members = members(in_use(knowledge));
     members.retain(|node, _| !knowledge.lost().contains(node));
-    ask_all(coordinator, members).await
+    query_all(coordinator, members).await
 }
 
-async fn ask_all(coordinator: &Coordinator, members: Members) -> Vec<(PeerId, Told)> {
-    let ask = |(node, key)| async move { (key, coordinator.calls.inquire(node, &Inquiry::Condition).await) };
-    join_all(members.into_iter().map(ask)).await
+async fn query_all(coordinator: &Coordinator, members: Members) -> Vec<(PeerId, ConditionReply)> {
+    let query = |(node, key)| async move { (key, coordinator.calls.inquire(node, &Inquiry::Condition).await) };
+    join_all(members.into_iter().map(query)).await
 }
 
-/// Who keeps rows of this format from being written, by what the members told.
-pub fn unready(told: &[(PeerId, Told)], format: u32) -> Vec<Unready> {
-    if told.iter().any(|(_, told)| folder_format(told) >= format) {
+/// The members that prevent the use of this format, according to their replies.
+pub fn unready(replies: &[(PeerId, ConditionReply)], format: u32) -> Vec<UnreadyNode> {
+    if replies.iter().any(|(_, reply)| folder_format(reply) >= format) {
         return Vec::new();
     }
-    let unready = told.iter().filter(|(_, told)| reads_format(told) < format);
-    let unready = unready.map(|(node, told)| Unready {
+    let unready = replies.iter().filter(|(_, reply)| reads_format(reply) < format);
+    let unready = unready.map(|(node, reply)| UnreadyNode {
         node: *node,
-        is_older: *told != Told::Nothing,
+        is_older: *reply != ConditionReply::Nothing,
     });
     unready.collect()
 }
 
-/// The newest format that a node's program reads.
-pub fn reads_format(told: &Told) -> u32 {
-    let said = told.condition().and_then(|condition| condition.reads_format);
-    said.unwrap_or(if *told == Told::Nothing { 0 } else { FIRST_FORMAT })
+/// The newest format that a node's binary can read; 0 if the node did not reply.
+pub fn reads_format(reply: &ConditionReply) -> u32 {
+    let reported = reply.condition().and_then(|condition| condition.reads_format);
+    reported.unwrap_or(if *reply == ConditionReply::Nothing {
+        0
+    } else {
+        FIRST_FORMAT
+    })
 }
 
-/// The format that a node's folder has.
-pub fn folder_format(told: &Told) -> u32 {
-    let said = told.condition().and_then(|condition| condition.folder_format);
-    said.unwrap_or(FIRST_FORMAT)
+/// The format of a node's data directory.
+pub fn folder_format(reply: &ConditionReply) -> u32 {
+    let reported = reply.condition().and_then(|condition| condition.folder_format);
+    reported.unwrap_or(FIRST_FORMAT)
 }

@@ -17,7 +17,8 @@ pub fn read_stale(coordinator: &Coordinator, address: &Address) -> Option<Option
     load(replica, epoch, &address.key)
 }
 
-/// The readable live rows with this prefix in this node's replica of the system partition, if it has one. They may be stale.
+/// The readable live rows with this prefix in this node's replica of the system partition, if it has one. They may be
+/// stale.
 pub fn stale_system_table(replica: &Replica, prefix: &[u8]) -> Vec<(RowKey, Row)> {
     let read = || {
         let partition = Placement::System.partition(replica.layouts().now().peer.knowledge.newest()?);

@@ -1,7 +1,8 @@
-//! Blocks that no node has any more, and whose they are: objects, copies that share a block, and unfinished uploads.
+//! Lists the objects that have a block of which no replica remains, including copies that share the block and
+//! incomplete uploads.
 //!
-//! Each node remembers the references for which its last repair found data nowhere. Who wants to know asks all nodes for
-//! them, and reads the rows that they are about.
+//! Each node records the references whose data its last repair found on no node. A report collects these references
+//! from all nodes, and reads their owner rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,12 +14,12 @@ use serde::{Deserialize, Serialize};
 use trellis_env::{Boxed, boxed};
 use trellis_link::Message;
 use trellis_s3api::object::hex;
-use trellis_spec::block::Names;
+use trellis_spec::block::RefersToBlocks;
 use trellis_spec::quorum::NodeId;
 use trellis_spec::register::Fetch;
 use trellis_spec::row::{Address, BlockReference, NeededBy, Part, Placement, Row, UploadId, UploadState, VersionId};
 
-use super::condition::{Inquiry, told, written};
+use super::condition::{Inquiry, decode_status, encode_status};
 use crate::coordinator::Coordinator;
 use crate::coordinator::quorum::calls::Calls;
 use crate::coordinator::routing::place::Target;
@@ -26,12 +27,12 @@ use crate::coordinator::rows::operations::ClusterError;
 use crate::replica::Replica;
 use crate::wire::{decode, encode};
 
-/// References of one message take no more than this, but for the last.
+/// The size limit of the references in one message. The last reference may exceed it.
 const PAGE_BYTES: usize = 256 << 10;
-/// How long a node has to tell all of them.
-const PATIENCE: Duration = Duration::from_secs(5);
-/// Rows that are read at a time.
-const READS_AT_A_TIME: usize = 16;
+/// The timeout for reading all references from one node.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
+/// The number of rows that are read concurrently.
+const CONCURRENT_READS: usize = 16;
 
 /// An object or multipart upload that has a block of which no replica remains.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -57,29 +58,29 @@ pub struct LostObjects {
     pub more: u64,
 }
 
-/// What a reference is about.
+/// The object or upload that a reference belongs to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Whose {
+enum Owner {
     /// An object that was written in one request: its row or its attempt log.
     Object(Address),
-    /// What was uploaded in parts.
+    /// A multipart upload.
     Upload(UploadId),
 }
 
-/// The versions that references name, and the rows that name them.
-type Concerned = BTreeSet<(Address, VersionId)>;
+/// The owner rows and versions of references.
+type AffectedRows = BTreeSet<(Address, VersionId)>;
 
-/// Comes before the references.
+/// Precedes the references.
 #[derive(Debug, Serialize, Deserialize)]
 struct PageHead {
-    /// So many follow.
+    /// The number of references in the page.
     lost_references: u64,
-    /// Where to go on, if there are more.
+    /// The index at which the next page starts, if there is one.
     next: Option<u64>,
 }
 
 impl Replica {
-    /// Blocks that the last repairs found nowhere, from this one on.
+    /// A page of the references to lost blocks, starting at the index `from`.
     pub(super) fn lost_page(&self, from: u64) -> Message {
         let all = self.repairs().copies.lost_references();
         let (mut page, mut bytes, mut next) = (Vec::new(), 0, None);
@@ -97,24 +98,26 @@ impl Replica {
         };
         Message {
             body: encode(&page),
-            ..written(&head)
+            ..encode_status(&head)
         }
     }
 }
 
 impl Calls {
-    /// What a node found to be lost; nothing from one that does not answer, or does not know the question.
+    /// The references to lost blocks that a node has recorded. Empty if it does not reply, or does not support the
+    /// query.
     async fn lost_at(&self, node: NodeId) -> Vec<BlockReference> {
-        if node != self.me && !self.tells_how_it_is(node) {
+        if node != self.me && !self.supports_condition(node) {
             return Vec::new();
         }
         let (mut all, mut from) = (Vec::new(), Some(0));
         while let Some(start) = from.take() {
-            let answer = match node == self.me {
+            let reply = match node == self.me {
                 true => Some(self.replica.lost_page(start)),
-                false => self.send_once(node, written(&Inquiry::Lost(start))).await,
+                false => self.send_once(node, encode_status(&Inquiry::Lost(start))).await,
             };
-            let Some((head, body)) = answer.and_then(|answer| Some((told::<PageHead>(&answer)?, answer.body))) else {
+            let Some((head, body)) = reply.and_then(|reply| Some((decode_status::<PageHead>(&reply)?, reply.body)))
+            else {
                 break;
             };
             all.extend(read(&body));
@@ -132,52 +135,52 @@ fn read(body: &Bytes) -> Vec<BlockReference> {
 pub async fn lost_objects(coordinator: &Coordinator, max: usize) -> LostObjects {
     let known = coordinator.layouts().now();
     let members = known.peer.knowledge.newest().map(|newest| newest.members.clone());
-    let told = members.into_iter().flatten().map(|member| async move {
-        let told = coordinator
+    let queried = members.into_iter().flatten().map(|member| async move {
+        let queried = coordinator
             .env
-            .timeout(PATIENCE, coordinator.calls.lost_at(member.id))
+            .timeout(QUERY_TIMEOUT, coordinator.calls.lost_at(member.id))
             .await;
-        told.unwrap_or_default()
+        queried.unwrap_or_default()
     });
-    let mut concerned: BTreeMap<Whose, Concerned> = BTreeMap::new();
-    for reference in join_all(told).await.into_iter().flatten() {
-        let whose = if let Placement::Upload(upload) = reference.owner.placement {
-            Whose::Upload(upload)
+    let mut affected: BTreeMap<Owner, AffectedRows> = BTreeMap::new();
+    for reference in join_all(queried).await.into_iter().flatten() {
+        let owner = if let Placement::Upload(upload) = reference.owner.placement {
+            Owner::Upload(upload)
         } else {
-            Whose::Object(reference.owner.clone())
+            Owner::Object(reference.owner.clone())
         };
-        let rows = concerned.entry(whose).or_default();
+        let rows = affected.entry(owner).or_default();
         rows.insert((reference.owner, reference.version));
     }
-    let more = concerned.len().saturating_sub(max) as u64;
-    let look = |(whose, rows)| -> Boxed<'_, Option<LostObject>> { Box::pin(lost_object(coordinator, whose, rows)) };
-    let looking: Vec<_> = concerned.into_iter().take(max).map(look).collect();
-    let looking = futures_util::stream::iter(looking).buffer_unordered(READS_AT_A_TIME);
-    let mut objects: Vec<LostObject> = looking.filter_map(std::future::ready).collect().await;
+    let more = affected.len().saturating_sub(max) as u64;
+    let examine = |(owner, rows)| -> Boxed<'_, Option<LostObject>> { Box::pin(lost_object(coordinator, owner, rows)) };
+    let checks: Vec<_> = affected.into_iter().take(max).map(examine).collect();
+    let checks = futures_util::stream::iter(checks).buffer_unordered(CONCURRENT_READS);
+    let mut objects: Vec<LostObject> = checks.filter_map(std::future::ready).collect().await;
     objects.sort();
     // Several versions of a key can be affected.
     objects.dedup();
     LostObjects { objects, more }
 }
 
-/// Nothing if nobody needs it any more.
+/// Returns `None` if the object or upload no longer exists.
 #[boxed]
-async fn lost_object(coordinator: &Coordinator, whose: Whose, rows: Concerned) -> Option<LostObject> {
-    match whose {
-        Whose::Object(address) => {
+async fn lost_object(coordinator: &Coordinator, owner: Owner, rows: AffectedRows) -> Option<LostObject> {
+    match owner {
+        Owner::Object(address) => {
             for (_, version) in rows {
                 // An object that cannot be checked is reported.
                 if is_stored(coordinator, &address, version).await.unwrap_or(true) {
-                    return by_name(coordinator, &address).await;
+                    return identify_object(coordinator, &address).await;
                 }
             }
             None
         }
-        Whose::Upload(upload) => {
-            let read = |(part, version)| -> Boxed<'_, Option<Part>> { Box::pin(part_now(coordinator, part, version)) };
+        Owner::Upload(upload) => {
+            let read = |(part, version)| -> Boxed<'_, Option<Part>> { Box::pin(read_part(coordinator, part, version)) };
             let reading: Vec<_> = rows.into_iter().map(read).collect();
-            let reading = futures_util::stream::iter(reading).buffer_unordered(READS_AT_A_TIME);
-            // Parts that were sent again are deleted one by one.
+            let reading = futures_util::stream::iter(reading).buffer_unordered(CONCURRENT_READS);
+            // A part that has been uploaded again no longer counts.
             let parts: Vec<Part> = reading.filter_map(std::future::ready).collect().await;
             let of = parts.first()?.upload.clone();
             let numbers: BTreeSet<u16> = parts.iter().map(|part| part.number).collect();
@@ -186,7 +189,7 @@ async fn lost_object(coordinator: &Coordinator, whose: Whose, rows: Concerned) -
             Some(LostObject {
                 upload_id: (!is_finished).then(|| hex(&upload.0)),
                 parts: numbers.into_iter().collect(),
-                ..by_name(coordinator, &object).await?
+                ..identify_object(coordinator, &object).await?
             })
         }
     }
@@ -195,22 +198,22 @@ async fn lost_object(coordinator: &Coordinator, whose: Whose, rows: Concerned) -
 /// Identifies the object or upload that the row `owner` belongs to, whether or not its blocks are still needed.
 pub(crate) async fn describe_owner(coordinator: &Coordinator, owner: &Address) -> Option<LostObject> {
     if let Placement::Index(..) = owner.placement {
-        return by_name(coordinator, owner).await;
+        return identify_object(coordinator, owner).await;
     }
-    let row = row_now(coordinator, owner.clone()).await?;
+    let row = read_row(coordinator, owner.clone()).await?;
     let part = row.part()?;
     let (object, upload) = part.upload.uploaded_object()?;
     let is_finished = is_finished(coordinator, &part.upload).await.unwrap_or(true);
     Some(LostObject {
         upload_id: (!is_finished).then(|| hex(&upload.0)),
         parts: vec![part.number],
-        ..by_name(coordinator, &object).await?
+        ..identify_object(coordinator, &object).await?
     })
 }
 
-/// Is there an object by now? Nothing if there is neither that object nor the upload any more.
+/// Whether the upload has been completed. `None` if neither the upload nor its object still exists.
 async fn is_finished(coordinator: &Coordinator, upload: &Address) -> Option<bool> {
-    match &row_now(coordinator, upload.clone()).await?.upload()?.state {
+    match &read_row(coordinator, upload.clone()).await?.upload()?.state {
         UploadState::Open | UploadState::Completing(_) => Some(false),
         UploadState::Aborted => None,
         UploadState::Completed(completion) => {
@@ -221,8 +224,8 @@ async fn is_finished(coordinator: &Coordinator, upload: &Address) -> Option<bool
     }
 }
 
-/// Whether the object that a reference attributes to the row `owner` still exists. In a versioned bucket, it can be in any version
-/// that its attempt log lists, including a restored version that shares its blocks.
+/// Whether the object that a reference attributes to the row `owner` still exists. In a versioned bucket, it can be in
+/// any version that its attempt log lists, including a restored version that shares its blocks.
 async fn is_stored(coordinator: &Coordinator, owner: &Address, object: VersionId) -> Result<bool, ClusterError> {
     let read = |address| async move {
         let found = coordinator.read(&Target::of(address), Fetch::Head).await?;
@@ -245,25 +248,25 @@ async fn is_stored(coordinator: &Coordinator, owner: &Address, object: VersionId
     Ok(false)
 }
 
-async fn part_now(coordinator: &Coordinator, address: Address, version: VersionId) -> Option<Part> {
-    let row = row_now(coordinator, address).await?;
+async fn read_part(coordinator: &Coordinator, address: Address, version: VersionId) -> Option<Part> {
+    let row = read_row(coordinator, address).await?;
     row.part().filter(|part| part.version == version).cloned()
 }
 
-/// An object by its names; of an annotation, the object that has it.
-async fn by_name(coordinator: &Coordinator, row: &Address) -> Option<LostObject> {
+/// The bucket name and key of the object that a row belongs to. For an annotation, that is the annotated object.
+async fn identify_object(coordinator: &Coordinator, row: &Address) -> Option<LostObject> {
     let Placement::Index(bucket, _) = row.placement else {
         return None;
     };
     let key = match row.versioned_key() {
         Some(versioned) => versioned.key,
-        None => match row_now(coordinator, row.clone()).await?.needed_by()? {
+        None => match read_row(coordinator, row.clone()).await?.needed_by()? {
             NeededBy::Version { row, .. } => row.versioned_key()?.key,
             NeededBy::Upload(_) => return None,
         },
     };
     let key = String::from_utf8_lossy(&key).into_owned();
-    let bucket = row_now(coordinator, Address::bucket(bucket)).await;
+    let bucket = read_row(coordinator, Address::bucket(bucket)).await;
     let bucket = bucket.as_ref().and_then(Row::bucket);
     Some(LostObject {
         bucket: bucket.map(|bucket| bucket.name.clone()),
@@ -273,13 +276,13 @@ async fn by_name(coordinator: &Coordinator, row: &Address) -> Option<LostObject>
     })
 }
 
-async fn row_now(coordinator: &Coordinator, address: Address) -> Option<Row> {
+async fn read_row(coordinator: &Coordinator, address: Address) -> Option<Row> {
     let found = coordinator.read(&Target::of(address), Fetch::Head).await.ok()?;
     found.accepted?.content.live().cloned()
 }
 
 impl LostObject {
-    /// What it is, for people; so many characters of its key. Nothing in it is obeyed by a terminal.
+    /// A description for operators, with the key truncated to `chars` characters. Control characters are escaped.
     pub fn words(&self, chars: usize) -> String {
         let what = match self.upload_id {
             Some(_) => "incomplete multipart upload of object",

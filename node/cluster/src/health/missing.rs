@@ -12,7 +12,7 @@ use trellis_spec::layout::LayoutVersion;
 use trellis_spec::quorum::NodeId;
 use trellis_spec::row::{BucketId, VersionedKey};
 
-use super::condition::{Inquiry, told, written};
+use super::condition::{Inquiry, decode_status, encode_status};
 use super::lost::{LostObjects, lost_objects};
 use crate::coordinator::Coordinator;
 use crate::coordinator::quorum::calls::Calls;
@@ -100,7 +100,7 @@ impl Replica {
         };
         Message {
             body: encode(&keys),
-            ..written(&head)
+            ..encode_status(&head)
         }
     }
 }
@@ -110,12 +110,13 @@ impl Calls {
     async fn missing_keys_at(&self, node: NodeId, after: Option<VersionedKey>) -> Option<Vec<VersionedKey>> {
         let reply = if node == self.me {
             self.replica.missing_keys_page(after.as_ref())
-        } else if self.tells_how_it_is(node) {
-            self.send_once(node, written(&Inquiry::MissingKeys(after))).await?
+        } else if self.supports_condition(node) {
+            self.send_once(node, encode_status(&Inquiry::MissingKeys(after)))
+                .await?
         } else {
             return None;
         };
-        told::<PageHead>(&reply)?;
+        decode_status::<PageHead>(&reply)?;
         decode(&reply.body).ok()
     }
 }

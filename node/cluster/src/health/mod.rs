@@ -1,14 +1,17 @@
-//! Replication health: is every copy where it should be, and if not, what is missing and why?
+//! Replication health: whether all replicas have their data, and if not, which data is missing and why.
+//!
+//! The assessments combine the [inventories](crate::inventory) of all nodes. A replica counts as in sync only if it has
+//! reported so.
 
 pub mod absence;
 pub mod census;
 pub mod condition;
 pub mod format;
-pub(crate) mod lacking;
 pub(crate) mod local;
 pub mod lost;
 pub(crate) mod misses;
 pub mod missing;
+pub(crate) mod missing_blocks;
 pub mod reason;
 pub mod redundancy;
 pub mod traffic;

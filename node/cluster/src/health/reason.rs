@@ -1,4 +1,4 @@
-//! Why a copy does not count, by what its node says of it and by what others know.
+//! Determines why a replica does not count as in sync, from its node's report and from the writes that it has missed.
 
 use std::collections::BTreeMap;
 
@@ -8,9 +8,9 @@ use trellis_env::seeded::{NodeFlaw, lacks};
 use trellis_spec::layout::{Layout, Partition};
 use trellis_spec::quorum::NodeId;
 
-use super::condition::{Condition, Told};
-use crate::inventory::disks::{DiskHolds, DiskSeen, DiskState};
-use crate::inventory::evidence::Evidence;
+use super::condition::{Condition, ConditionReply};
+use crate::inventory::disks::{DiskContents, DiskReport, DiskState};
+use crate::inventory::evidence::ReplicaReport;
 use crate::inventory::misses::Miss;
 
 /// The reason why the replicas on a node are not known to be in sync.
@@ -54,7 +54,7 @@ pub enum Reason {
 }
 
 impl Reason {
-    /// The same in the words of the first version, which refuses every other.
+    /// The closest reason that the first release supports. That release rejects all others.
     pub fn in_first_words(self) -> Self {
         match self {
             Reason::DiskFull
@@ -94,13 +94,13 @@ impl Reason {
         }
     }
 
-    /// Reads a word if it is known: later versions may have more.
-    pub fn if_known<'de, D: Deserializer<'de>>(written: D) -> Result<Option<Self>, D::Error> {
-        let word = Option::<String>::deserialize(written)?;
+    /// Deserialises a reason, or `None` for an unknown one from a later version.
+    pub fn if_known<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
+        let word = Option::<String>::deserialize(deserializer)?;
         Ok(word.and_then(|word| Self::deserialize(StrDeserializer::<Unknown>::new(&word)).ok()))
     }
 
-    /// Is nothing known to be missing for this reason? Then only nobody has looked.
+    /// Whether the replica is only unverified, and no data is known to be missing.
     pub fn is_only_unseen(self) -> bool {
         match self {
             Reason::Starting | Reason::Outdated => true,
@@ -117,34 +117,39 @@ impl Reason {
     }
 }
 
-/// What is known of the nodes of the newest layout.
+/// The information about the nodes of the newest layout from which redundancy is assessed.
 #[derive(Debug, Default)]
-pub struct Heard {
-    /// Their copies, as they said.
-    pub nodes: BTreeMap<NodeId, Evidence>,
-    /// How they are, as they said.
-    pub(super) conditions: BTreeMap<NodeId, Told>,
-    /// Writes that this node coordinated and they did not take.
-    pub(crate) missed: BTreeMap<(NodeId, Partition), Miss>,
+pub struct NodeReports {
+    /// The reported state of their replicas.
+    pub nodes: BTreeMap<NodeId, ReplicaReport>,
+    /// Their reported conditions.
+    pub conditions: BTreeMap<NodeId, ConditionReply>,
+    /// The writes that this node coordinated and that they missed.
+    pub missed: BTreeMap<(NodeId, Partition), Miss>,
 }
 
-/// Why a node's copy of a partition does not count; nothing if it does.
-pub(super) fn why_not(heard: &Heard, newest: &Layout, node: NodeId, partition: Partition) -> Option<Reason> {
+/// The reason why a node's replica of a partition does not count as in sync; `None` if it does.
+pub(super) fn unsynced_reason(
+    reports: &NodeReports,
+    newest: &Layout,
+    node: NodeId,
+    partition: Partition,
+) -> Option<Reason> {
     if lacks(NodeFlaw::FullUnseen) {
         return None;
     }
-    let condition = heard.conditions.get(&node).and_then(Told::condition);
+    let condition = reports.conditions.get(&node).and_then(ConditionReply::condition);
     // Blocks need the data directory too, because their references are rows.
-    let is_needed = |disk: &DiskSeen| disk.holds == DiskHolds::Data || newest.is_of_blocks(partition);
+    let is_needed = |disk: &DiskReport| disk.holds == DiskContents::Data || newest.is_of_blocks(partition);
     let mut disks = condition.into_iter().flat_map(|condition| &condition.disks);
     if disks.any(|disk| disk.state == DiskState::Stalled && is_needed(disk)) {
         return Some(Reason::DiskStalled);
     }
-    let Some(evidence) = heard.nodes.get(&node) else {
+    let Some(evidence) = reports.nodes.get(&node) else {
         let is_closed = condition.is_some_and(|condition| condition.closed.is_some());
         return Some(if is_closed { Reason::Failing } else { Reason::Away });
     };
-    let missed = heard.missed.get(&(node, partition));
+    let missed = reports.missed.get(&(node, partition));
     if evidence.is_old_copy {
         Some(Reason::OldCopy)
     } else if evidence.lost.contains_key(&partition) {
@@ -156,7 +161,7 @@ pub(super) fn why_not(heard: &Heard, newest: &Layout, node: NodeId, partition: P
     } else if missed.is_some() || evidence.doubtful.contains(&partition) {
         Some(match evidence.disk_away && newest.is_of_blocks(partition) {
             true => Reason::DiskAway,
-            false => why_missed(missed.copied(), condition, partition),
+            false => missing_reason(missed.copied(), condition, partition),
         })
     } else if evidence.outdated.contains(&partition) {
         Some(Reason::Outdated)
@@ -165,19 +170,20 @@ pub(super) fn why_not(heard: &Heard, newest: &Layout, node: NodeId, partition: P
     }
 }
 
-/// Why something is missing that was written, or may be, by what this node knows itself and by what the other one says.
-fn why_missed(missed: Option<Miss>, condition: Option<&Condition>, partition: Partition) -> Reason {
-    let says = |is_so: &dyn Fn(&Condition) -> bool| condition.is_some_and(is_so);
-    let has_no_room = says(&|condition| condition.without_room.contains(&partition));
+/// The reason why written data is or may be missing, from this node's record of missed writes and the other node's
+/// condition.
+fn missing_reason(missed: Option<Miss>, condition: Option<&Condition>, partition: Partition) -> Reason {
+    let reported = |predicate: &dyn Fn(&Condition) -> bool| condition.is_some_and(predicate);
+    let is_full = reported(&|condition| condition.without_room.contains(&partition));
     match missed {
-        _ if has_no_room => Reason::DiskFull,
+        _ if is_full => Reason::DiskFull,
         Some(Miss::Full) => Reason::DiskFull,
-        // It waits for room with what it was sent.
-        Some(Miss::Unreached) if says(&|condition| condition.is(DiskState::Full)) => Reason::DiskFull,
+        // The write timed out while the replica was waiting for free space.
+        Some(Miss::Unreached) if reported(&|condition| condition.is(DiskState::Full)) => Reason::DiskFull,
         Some(Miss::Unreached) => Reason::Missed,
         Some(Miss::Clock) => Reason::Clock,
         Some(Miss::Failed) => Reason::Failing,
-        None if says(&|condition| condition.uncompared.contains(&partition)) => Reason::Starting,
+        None if reported(&|condition| condition.uncompared.contains(&partition)) => Reason::Starting,
         None => Reason::Comparing,
     }
 }

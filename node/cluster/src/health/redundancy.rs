@@ -1,9 +1,10 @@
-//! Replication health: is everything that was acknowledged at full redundancy, and if not, what is missing, why, and
-//! until when?
+//! Assesses whether all acknowledged data is at full redundancy, and if not, which data is missing, why, and for how
+//! long.
 //!
-//! Every replica answers for its own copies, with what it saw when it compared them (`anti_entropy`). Who does not answer is
-//! not counted on, and neither is what was seen before the newest layout came or before a node was out of reach, nor who did
-//! not take a write that this node coordinated (`misses.rs`). An empty queue is no evidence, and there is none.
+//! Every node reports the results of its own [anti-entropy repair](crate::anti_entropy). A replica does not count as in
+//! sync if its node does not reply, if it was last verified before the newest layout or before a peer was unreachable,
+//! or if it missed a write that this node coordinated. The assessment rests on these verifications, never on an empty
+//! repair queue.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,65 +14,65 @@ use serde::{Deserialize, Serialize};
 use trellis_spec::layout::{Layout, LayoutVersion, Partition};
 use trellis_spec::quorum::NodeId;
 
-use super::condition::{Inquiry, Told};
-use super::reason::{Heard, Reason, why_not};
+use super::condition::{ConditionReply, Inquiry};
+use super::reason::{NodeReports, Reason, unsynced_reason};
 use crate::common::amount::Amount;
 use crate::coordinator::Coordinator;
-use crate::gossip::{Question, Response};
-use crate::inventory::evidence::Evidence;
-use crate::layouts::Known;
+use crate::gossip::{LayoutRequest, LayoutResponse};
+use crate::inventory::evidence::ReplicaReport;
+use crate::layouts::LayoutSnapshot;
 
-/// How long nodes have to say how whole their copies are.
-const PATIENCE: Duration = Duration::from_secs(2);
-/// Counts that were begun within this time belong to one comparison.
+/// The timeout for a node's report on its replicas.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
+/// Counts that started within this time of each other belong to the same comparison.
 const COUNTED_TOGETHER_US: u64 = 10_000_000;
 
-/// How it is about everything that was acknowledged.
+/// The redundancy of all acknowledged data.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Redundancy {
-    /// The newest layout of who judged.
+    /// The newest layout of the node that made the assessment.
     pub layout: LayoutVersion,
-    /// Everything acknowledged before this moment (microseconds since the Unix epoch, by the clocks of the replicas) was
-    /// seen at every replica that should hold it; nothing while something is missing.
+    /// All data acknowledged before this time has been verified on all its replicas. In microseconds since the Unix
+    /// epoch, by the clocks of the replicas. `None` while `lacks` is not empty.
     pub full_until_us: Option<u64>,
-    /// What is missing or not known to be there, by node and reason; empty if nothing is.
+    /// The missing or unverified data, by node and reason.
     pub lacks: Vec<MissingCopies>,
-    /// The same by partition.
+    /// The missing or unverified data, by partition.
     pub below: Vec<UnderReplicated>,
-    /// Those of them that only were not compared lately: nothing is known to be missing there.
+    /// The number of partitions in `below` that are only unverified, with no data known to be missing.
     pub outdated: u64,
-    /// All partitions.
+    /// The total number of partitions.
     pub partitions: u64,
-    /// By how many replicas the worst partition is short, those aside that only have not compared lately.
+    /// The highest number of replicas that any partition is missing, excluding those that are only unverified.
     pub worst_missing: u64,
-    /// What each node said.
-    pub nodes: BTreeMap<NodeId, Evidence>,
-    /// How each node of the layout is, by what it said of itself.
+    /// The report of each node that replied.
+    pub nodes: BTreeMap<NodeId, ReplicaReport>,
+    /// The condition of each node of the layout, as reported by that node.
     #[serde(default)]
-    pub conditions: BTreeMap<NodeId, Told>,
+    pub conditions: BTreeMap<NodeId, ConditionReply>,
 }
 
-/// Something that is missing, at one node.
+/// The replicas on one node that are not in sync for the same reason.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MissingCopies {
-    /// Where.
+    /// The node.
     pub node: NodeId,
-    /// In how many partitions.
+    /// The number of affected partitions.
     pub partitions: u64,
-    /// Why.
+    /// The reason.
     pub why: Reason,
-    /// How much.
+    /// The amount of missing data.
     pub missing: Missing,
-    /// How much longer, as far as that can be said.
+    /// The estimated number of seconds until the replicas are in sync, if it is known.
     pub left_s: Option<u64>,
 }
 
-/// A partition with fewer replicas that are known to be whole than there should be.
+/// A partition with a replica that is not known to be in sync.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnderReplicated {
-    /// Which.
+    /// The partition.
     pub partition: Partition,
-    /// The replicas that do not count.
+    /// The replicas that are not known to be in sync.
     pub replicas: Vec<(NodeId, Reason, Missing)>,
 }
 
@@ -88,7 +89,7 @@ pub struct Missing {
 }
 
 impl Missing {
-    /// Both.
+    /// The sum of both amounts.
     pub fn plus(self, other: Self) -> Self {
         Missing {
             at_least: self.at_least.plus(other.at_least),
@@ -99,24 +100,24 @@ impl Missing {
 }
 
 impl Redundancy {
-    /// How much is missing of all.
+    /// The total amount of missing data.
     pub fn missing(&self) -> Missing {
         self.lacks
             .iter()
-            .fold(Missing::default(), |sum, lack| sum.plus(lack.missing))
+            .fold(Missing::default(), |sum, entry| sum.plus(entry.missing))
     }
 
-    /// Every block was read and compared with its name since then (microseconds), at every node that answered; nothing: not
-    /// yet.
+    /// The time since which every node that replied has scrubbed all its blocks, in microseconds since the Unix epoch.
+    /// `None` if one of them has not finished a scrub yet.
     pub fn all_read_since_us(&self) -> Option<u64> {
         let holders = self.nodes.values().filter(|evidence| evidence.partitions > 0);
         let since: Option<Vec<u64>> = holders.map(|evidence| evidence.scrubbed_us).collect();
         since?.into_iter().min()
     }
 
-    /// When it will be full again; nothing if that cannot be said of something that is missing.
+    /// The estimated number of seconds until redundancy is full. `None` if it is unknown for any replica.
     pub fn left_s(&self) -> Option<u64> {
-        let all: Option<Vec<u64>> = self.lacks.iter().map(|lack| lack.left_s).collect();
+        let all: Option<Vec<u64>> = self.lacks.iter().map(|entry| entry.left_s).collect();
         all?.into_iter().max()
     }
 }
@@ -126,22 +127,31 @@ pub async fn assess_redundancy(coordinator: &Coordinator) -> Redundancy {
     let known = coordinator.layouts().now();
     let misses = &coordinator.replica.repairs().misses;
     let members = known.peer.knowledge.newest().map(|newest| newest.members.clone());
-    let asked = members.into_iter().flatten().map(|member| async move {
+    let queries = members.into_iter().flatten().map(|member| async move {
         let moment = misses.moment();
         let request_evidence = || async {
-            let response = coordinator.calls.ask_about_layouts(member.id, &Question::Evidence);
-            match coordinator.env.timeout(PATIENCE, response).await {
-                Ok(Some(Response::Evidence(evidence))) => Some(evidence),
+            let response = coordinator
+                .calls
+                .send_layout_request(member.id, &LayoutRequest::Evidence);
+            match coordinator.env.timeout(QUERY_TIMEOUT, response).await {
+                Ok(Some(LayoutResponse::Evidence(evidence))) => Some(evidence),
                 Ok(
-                    Some(Response::Gossip(_) | Response::Elector(_) | Response::Nothing | Response::Ranges(..)) | None,
+                    Some(
+                        LayoutResponse::Gossip(_)
+                        | LayoutResponse::Elector(_)
+                        | LayoutResponse::Nothing
+                        | LayoutResponse::Ranges(..),
+                    )
+                    | None,
                 )
                 | Err(_) => None,
             }
         };
         let condition = coordinator.calls.inquire(member.id, &Inquiry::Condition);
-        let (mut evidence, condition) = join(request_evidence(), coordinator.env.timeout(PATIENCE, condition)).await;
+        let (mut evidence, condition) =
+            join(request_evidence(), coordinator.env.timeout(QUERY_TIMEOUT, condition)).await;
         // A first comparison that finishes between the two responses would look like one that found a difference.
-        if let (Some(first), Ok(Told::Condition(condition))) = (&evidence, &condition)
+        if let (Some(first), Ok(ConditionReply::Condition(condition))) = (&evidence, &condition)
             && first
                 .doubtful
                 .iter()
@@ -150,17 +160,17 @@ pub async fn assess_redundancy(coordinator: &Coordinator) -> Redundancy {
             evidence = request_evidence().await.or(evidence);
         }
         if let Some(evidence) = &evidence {
-            misses.hear(member.id, moment, evidence, clocks_differ_us(coordinator));
+            misses.on_report(member.id, moment, evidence, max_skew_us(coordinator));
         }
-        (member.id, evidence, condition.unwrap_or(Told::Nothing))
+        (member.id, evidence, condition.unwrap_or(ConditionReply::Nothing))
     });
-    let mut heard = Heard::default();
-    for (node, evidence, condition) in join_all(asked).await {
-        heard.nodes.extend(evidence.map(|evidence| (node, evidence)));
-        heard.conditions.insert(node, condition);
+    let mut reports = NodeReports::default();
+    for (node, evidence, condition) in join_all(queries).await {
+        reports.nodes.extend(evidence.map(|evidence| (node, evidence)));
+        reports.conditions.insert(node, condition);
     }
-    // Who is ahead may have dropped what this node thinks that it holds.
-    if let Some((ahead, _)) = heard
+    // A node with a newer layout may have dropped partitions that this node's layout assigns to it.
+    if let Some((ahead, _)) = reports
         .nodes
         .iter()
         .find(|(_, evidence)| evidence.layout > known.newest())
@@ -169,30 +179,30 @@ pub async fn assess_redundancy(coordinator: &Coordinator) -> Redundancy {
     }
     let known = coordinator.layouts().now();
     let newest = known.peer.knowledge.newest();
-    heard.missed = misses.now(|node, partition| newest.is_some_and(|newest| newest.holds(node, partition)));
-    judge(&known, heard)
+    reports.missed = misses.now(|node, partition| newest.is_some_and(|newest| newest.holds(node, partition)));
+    combine_reports(&known, reports)
 }
 
-/// By how much the clocks of two nodes may differ that work together.
-fn clocks_differ_us(coordinator: &Coordinator) -> u64 {
+/// The maximum allowed clock skew between two nodes.
+fn max_skew_us(coordinator: &Coordinator) -> u64 {
     coordinator.limits.clock_skew_max_ms.saturating_mul(1000)
 }
 
-/// The result of everything that was heard.
-pub fn judge(known: &Known, heard: Heard) -> Redundancy {
+/// Combines the reports of all nodes.
+pub fn combine_reports(known: &LayoutSnapshot, reports: NodeReports) -> Redundancy {
     let Some(newest) = known.peer.knowledge.newest() else {
         return Redundancy {
-            nodes: heard.nodes,
-            conditions: heard.conditions,
+            nodes: reports.nodes,
+            conditions: reports.conditions,
             ..Redundancy::default()
         };
     };
     let below: Vec<UnderReplicated> = newest
         .partitions()
-        .filter_map(|partition| below(known, newest, partition, &heard))
+        .filter_map(|partition| below(known, newest, partition, &reports))
         .collect();
-    let lacks = lacks(&below, &heard.nodes);
-    let holders = heard.nodes.values().filter(|evidence| evidence.partitions > 0);
+    let lacks = lacks(&below, &reports.nodes);
+    let holders = reports.nodes.values().filter(|evidence| evidence.partitions > 0);
     let until = holders.map(|evidence| evidence.whole_until_us).min();
     Redundancy {
         layout: newest.version,
@@ -202,37 +212,42 @@ pub fn judge(known: &Known, heard: Heard) -> Redundancy {
         worst_missing: below.iter().map(known_missing).max().unwrap_or(0),
         outdated: below.iter().filter(|below| known_missing(below) == 0).count() as u64,
         below,
-        nodes: heard.nodes,
-        conditions: heard.conditions,
+        nodes: reports.nodes,
+        conditions: reports.conditions,
     }
 }
 
-/// The replicas of a partition that do not count; nothing if all do.
-pub fn below(known: &Known, newest: &Layout, partition: Partition, heard: &Heard) -> Option<UnderReplicated> {
+/// The replicas of a partition that are not known to be in sync; `None` if there are none.
+pub fn below(
+    known: &LayoutSnapshot,
+    newest: &Layout,
+    partition: Partition,
+    reports: &NodeReports,
+) -> Option<UnderReplicated> {
     let replicas: Vec<(NodeId, Reason, Missing)> = newest
         .replicas(partition)
         .into_iter()
         .filter_map(|node| {
-            let why = why_not(heard, newest, node, partition)?;
-            Some((node, why, missing(known, node, why, partition, &heard.nodes)))
+            let why = unsynced_reason(reports, newest, node, partition)?;
+            Some((node, why, missing(known, node, why, partition, &reports.nodes)))
         })
         .collect();
     (!replicas.is_empty()).then_some(UnderReplicated { partition, replicas })
 }
 
-/// Replicas that do not count, but for those that only have not compared: of them nothing is known to be missing.
+/// The number of replicas that are not in sync, excluding those that are only unverified.
 fn known_missing(below: &UnderReplicated) -> u64 {
     let is_known = |(_, why, _): &&(NodeId, Reason, Missing)| !why.is_only_unseen();
     below.replicas.iter().filter(is_known).count() as u64
 }
 
-/// How much a node lacks of a partition, by what others hold of it.
+/// Estimates how much of a partition a node is missing, from the counts of the other nodes.
 pub fn missing(
-    known: &Known,
+    known: &LayoutSnapshot,
     node: NodeId,
     why: Reason,
     partition: Partition,
-    nodes: &BTreeMap<NodeId, Evidence>,
+    nodes: &BTreeMap<NodeId, ReplicaReport>,
 ) -> Missing {
     if why == Reason::Lost {
         let lost = nodes.get(&node).and_then(|evidence| evidence.lost.get(&partition));
@@ -254,7 +269,7 @@ pub fn missing(
             ..Missing::default()
         };
     };
-    // What was written after this node counted is at this node too, as a rule, and not in its count.
+    // Writes after the node's count have usually reached it too, so later counts would overstate the difference.
     let most_until = |at_us| {
         let before = counted().filter(|held| held.at_us <= at_us);
         before.map(|held| held.amount).reduce(Amount::max).unwrap_or_default()
@@ -263,13 +278,13 @@ pub fn missing(
     let newest = known.newest();
     let at_least = match (why, own.filter(|own| own.layout == newest)) {
         (Reason::Syncing, Some(own)) => most_until(own.at_us).beyond(own.amount),
-        // What it is only now to begin with.
+        // The node has just entered the partition, and has copied nothing yet.
         (Reason::Syncing, None) if known.peer.knowledge.entered(node, partition) == Some(newest) => at_most,
-        // Those that are compared count at the same time, by clocks that may differ.
+        // The replicas in one comparison count at the same time, but their clocks may differ.
         (Reason::Comparing | Reason::DiskFull | Reason::Failing | Reason::Clock | Reason::Missed, Some(own)) => {
             most_until(own.at_us.saturating_add(COUNTED_TOGETHER_US)).beyond(own.amount)
         }
-        // It may hold everything.
+        // The node may have all the data.
         (
             Reason::Syncing | Reason::Comparing | Reason::DiskFull | Reason::Failing | Reason::Clock | Reason::Missed,
             None,
@@ -284,32 +299,32 @@ pub fn missing(
     }
 }
 
-pub fn lacks(below: &[UnderReplicated], nodes: &BTreeMap<NodeId, Evidence>) -> Vec<MissingCopies> {
+pub fn lacks(below: &[UnderReplicated], nodes: &BTreeMap<NodeId, ReplicaReport>) -> Vec<MissingCopies> {
     let mut lacks: BTreeMap<(NodeId, Reason), (u64, Missing)> = BTreeMap::new();
     for (node, why, missing) in below.iter().flat_map(|below| &below.replicas) {
         let (partitions, sum) = lacks.entry((*node, *why)).or_default();
         *partitions += 1;
         *sum = sum.plus(*missing);
     }
-    let lack = |((node, why), (partitions, missing))| MissingCopies {
+    let entry = |((node, why), (partitions, missing))| MissingCopies {
         node,
         partitions,
         why,
         missing,
         left_s: nodes.get(&node).and_then(|evidence| left_s(evidence, why)),
     };
-    lacks.into_iter().map(lack).collect()
+    lacks.into_iter().map(entry).collect()
 }
 
-pub fn left_s(evidence: &Evidence, why: Reason) -> Option<u64> {
+pub fn left_s(evidence: &ReplicaReport, why: Reason) -> Option<u64> {
     match why {
-        // Until it comes back, which nobody knows, or hears of it, which is soon.
+        // The time of a node's or disk's return is unknown, and a new layout arrives soon.
         Reason::Away | Reason::DiskAway | Reason::DiskStalled | Reason::Behind => None,
-        // Until somebody does something.
+        // These need action by an operator.
         Reason::OldCopy | Reason::Lost | Reason::DiskFull | Reason::Failing | Reason::Clock => None,
-        // The comparison that would tell waits for somebody.
+        // The comparison is waiting for an unreachable node.
         Reason::Outdated if !evidence.away.is_empty() => None,
-        // What was synced is compared afterwards.
+        // A comparison follows the sync.
         Reason::Syncing => {
             let left_s = evidence.sync.as_ref()?.seconds_left?;
             Some(left_s.saturating_add(evidence.comparison_left_s.unwrap_or(0)))

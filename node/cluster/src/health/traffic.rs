@@ -8,7 +8,7 @@ use trellis_link::Message;
 use trellis_spec::layout::Member;
 use trellis_spec::quorum::NodeId;
 
-use super::condition::{Inquiry, written};
+use super::condition::{Inquiry, encode_status};
 use crate::coordinator::Coordinator;
 use crate::coordinator::quorum::calls::Calls;
 use crate::inventory::traffic::Sample;
@@ -54,17 +54,17 @@ impl Replica {
         let body = serde_json::to_vec(&self.traffic_history()).expect("a history has only string keys");
         Message {
             body: body.into(),
-            ..written(&())
+            ..encode_status(&())
         }
     }
 }
 
 impl Calls {
     async fn traffic_at(&self, node: NodeId) -> TrafficReply {
-        if !self.tells_how_it_is(node) {
+        if !self.supports_condition(node) {
             return TrafficReply::Unsupported;
         }
-        let reply = self.send_once(node, written(&Inquiry::Traffic)).await;
+        let reply = self.send_once(node, encode_status(&Inquiry::Traffic)).await;
         reply.as_ref().map_or(TrafficReply::Unreachable, TrafficReply::decode)
     }
 }

@@ -7,13 +7,13 @@ use crate::inventory::workers::{Worker, WorkerReport, WorkerState};
 pub fn worker_reports(coordinator: &Coordinator) -> Vec<WorkerReport> {
     let repairs = coordinator.replica.repairs();
     let mut reports = repairs.workers.report(&coordinator.env);
-    // Between two runs there may be something to do already.
+    // Anti-entropy repair counts as working between two rounds if partitions are already due.
     let is_due = repairs.due.len() > 0;
-    let begins =
+    let is_starting =
         |report: &&mut WorkerReport| is_due && report.worker == Worker::Comparison && report.state == WorkerState::Idle;
     reports
         .iter_mut()
-        .filter(begins)
+        .filter(is_starting)
         .for_each(|report| report.state = WorkerState::Working);
     reports
 }

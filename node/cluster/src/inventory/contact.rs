@@ -1,10 +1,11 @@
-//! Whom this node could not reach lately, and when.
+//! Tracks which peers this node has recently failed to reach.
 //!
-//! A node that was out of reach, or out of whose reach this one was, may have missed what was written meanwhile, and no
-//! copy here shows that. So what was seen before counts for less: "everything is everywhere" needs a comparison that began
-//! after the last such moment, and one follows soon after contact is back. All of it is by this node's own clock.
+//! While two nodes cannot reach each other, either may miss writes, and the local data does not show that. Full
+//! redundancy therefore requires a comparison that started after the last failure, and one is scheduled soon after the
+//! peer is reachable again. All times are from this node's monotonic clock.
 //!
-//! In a large cluster some node is nearly always restarting, so this applies only to the partitions that are shared with it.
+//! In a large cluster some node is nearly always restarting, so this applies only to the partitions that are shared
+//! with it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -12,34 +13,34 @@ use std::time::Duration;
 
 use trellis_spec::quorum::NodeId;
 
-/// How long after contact came back everything is compared: nodes often come back together.
-pub(crate) const LOOK_AFTER: Duration = Duration::from_secs(15);
+/// The delay between a peer's return and the comparison, because several nodes often return together.
+pub(crate) const COMPARE_DELAY: Duration = Duration::from_secs(15);
 
-/// What copies a node has that others would miss.
+/// The role of a peer in the newest layout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Part {
-    /// Those that the newest layout gives it.
+pub enum PeerRole {
+    /// The newest layout assigns partitions to it.
     Replica,
-    /// Those that older layouts gave it, if any: others pull from it, and compare nothing with it. So it is with gateways.
+    /// It has at most partitions from older layouts, which other nodes pull but do not compare. This includes gateways.
     Source,
 }
 
-/// How long a node has given no answer.
+/// The state of a node that does not respond.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Absence {
-    /// So long.
+    /// The time since it first failed to reply.
     pub since: Duration,
-    /// Is that so long that nobody waits for it?
+    /// Whether it has been absent for so long that new layouts do not wait for it.
     pub is_long: bool,
 }
 
-/// See the module.
+/// The reachability of this node's peers.
 #[derive(Debug, Default)]
 pub struct Contact(Mutex<ContactState>);
 
 #[derive(Debug, Default)]
 struct ContactState {
-    /// Since when.
+    /// When each unreachable node first failed to reply.
     away: BTreeMap<NodeId, Duration>,
     /// When each replica last failed to reply.
     failed_at: BTreeMap<NodeId, Duration>,
@@ -48,56 +49,56 @@ struct ContactState {
 }
 
 impl Contact {
-    /// A node gave no answer.
-    pub fn failed(&self, node: NodeId, part: Part, now: Duration) {
-        let mut found = self.found();
-        found.away.entry(node).or_insert(now);
-        if part == Part::Replica {
-            found.failed_at.insert(node, now);
+    /// Records that a node did not reply.
+    pub fn failed(&self, node: NodeId, role: PeerRole, now: Duration) {
+        let mut state = self.state();
+        state.away.entry(node).or_insert(now);
+        if role == PeerRole::Replica {
+            state.failed_at.insert(node, now);
         }
     }
 
-    /// A node answered. Says whether a look should follow that is not planned yet.
-    pub fn answered(&self, node: NodeId, part: Part) -> bool {
-        let mut found = self.found();
-        let is_back = found.away.remove(&node).is_some();
-        is_back && part == Part::Replica && found.returned.insert(node) && found.returned.len() == 1
+    /// Records that a node replied. Returns whether the caller must schedule a comparison.
+    pub fn replied(&self, node: NodeId, role: PeerRole) -> bool {
+        let mut state = self.state();
+        let is_back = state.away.remove(&node).is_some();
+        is_back && role == PeerRole::Replica && state.returned.insert(node) && state.returned.len() == 1
     }
 
     /// The replicas that have returned since the last call, for the comparison that was scheduled.
     pub fn take_returned(&self) -> BTreeSet<NodeId> {
-        std::mem::take(&mut self.found().returned)
+        std::mem::take(&mut self.state().returned)
     }
 
-    /// When somebody gave no answer last, in monotonic time.
+    /// When any replica last failed to reply, in monotonic time.
     pub fn failed_at(&self) -> Option<Duration> {
-        self.found().failed_at.values().max().copied()
+        self.state().failed_at.values().max().copied()
     }
 
     /// When one of these replicas last failed to reply, in monotonic time.
     pub fn failed_among(&self, nodes: &[NodeId]) -> Option<Duration> {
-        let found = self.found();
-        nodes.iter().filter_map(|node| found.failed_at.get(node)).max().copied()
+        let state = self.state();
+        nodes.iter().filter_map(|node| state.failed_at.get(node)).max().copied()
     }
 
-    /// Who of these gave no answer when asked last.
-    pub fn away(&self, is_meant: impl Fn(NodeId) -> bool) -> Vec<NodeId> {
-        let away = self.found().away.clone();
-        away.into_keys().filter(|node| is_meant(*node)).collect()
+    /// The nodes that match the predicate and did not reply to the latest request.
+    pub fn away(&self, predicate: impl Fn(NodeId) -> bool) -> Vec<NodeId> {
+        let away = self.state().away.clone();
+        away.into_keys().filter(|node| predicate(*node)).collect()
     }
 
-    /// Who gives no answer, and for how long; `long` is long.
+    /// The nodes that do not reply, and for how long. `long` is the threshold for [`Absence::is_long`].
     pub fn absences(&self, long: Duration, now: Duration) -> BTreeMap<NodeId, Absence> {
-        let found = self.found();
+        let state = self.state();
         let absence = |(node, since): (&NodeId, &Duration)| {
             let since = now.saturating_sub(*since);
             let is_long = since >= long;
             (*node, Absence { since, is_long })
         };
-        found.away.iter().map(absence).collect()
+        state.away.iter().map(absence).collect()
     }
 
-    fn found(&self) -> MutexGuard<'_, ContactState> {
+    fn state(&self) -> MutexGuard<'_, ContactState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,4 +1,4 @@
-//! What was seen of this node's own copies, partition by partition.
+//! The results of checks of this node's replicas, by partition.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -8,125 +8,127 @@ use trellis_spec::digest::leaves::LeafSet;
 use trellis_spec::layout::{LayoutVersion, Partition};
 use trellis_spec::row::BlockReference;
 
-use super::lost::Lost;
+use super::lost::LostBlocks;
 use crate::common::amount::{Amount, Count};
-use crate::layouts::Known;
+use crate::layouts::LayoutSnapshot;
 
 type Table<T> = Mutex<BTreeMap<Partition, T>>;
 
-/// See the module.
+/// The known state of each local partition.
 #[derive(Debug, Default)]
 pub struct Copies {
-    /// When a partition was last seen to be whole.
-    whole: Table<Seen>,
+    /// The partitions that were in sync at their last check.
+    in_sync: Table<SyncCheck>,
     held: Table<Count>,
-    /// Partitions that were compared since the process started, with or without success: was it for want of room that
-    /// something was still missing afterwards?
+    /// The partitions that have been compared since the process started, successfully or not, and whether a lack of
+    /// space prevented the repair.
     compared: Table<bool>,
-    /// Leaves of partitions of blocks in which references without data were met: those of uploads that were cut short, as
-    /// a rule.
-    lacking: Table<LeafSet>,
+    /// The leaves of each partition of blocks that have references without data, usually from interrupted uploads.
+    missing_leaves: Table<LeafSet>,
     /// Blocks that the last repair found at no node.
-    lost: Table<Lost>,
+    lost: Table<LostBlocks>,
     /// Objects whose data a forced layout has lost, by the partition of their rows.
-    unreadable: Table<Lost>,
+    unreadable: Table<LostBlocks>,
 }
 
-/// A partition was found whole.
+/// A check that found a partition to be in sync.
 #[derive(Debug, Clone, Copy)]
-pub struct Seen {
-    /// What was acknowledged before this moment was here: the comparison had not begun, nor the look at the disk that it
+pub struct SyncCheck {
+    /// This node had all data acknowledged before this time: the start of the comparison, or of the disk scan that it
     /// relied on.
     pub until_us: u64,
-    /// When the comparison began, in monotonic time.
+    /// When the comparison started, in monotonic time.
     pub at: Duration,
     pub layout: LayoutVersion,
 }
 
 impl Copies {
-    /// Partitions that were whole when they were looked at last.
-    pub fn whole(&self) -> MutexGuard<'_, BTreeMap<Partition, Seen>> {
-        locked(&self.whole)
+    /// The partitions that were in sync at their last check.
+    pub fn in_sync(&self) -> MutexGuard<'_, BTreeMap<Partition, SyncCheck>> {
+        locked(&self.in_sync)
     }
 
-    /// Was the partition whole when it was looked at last?
-    pub fn is_whole(&self, partition: Partition) -> bool {
-        self.whole().contains_key(&partition)
+    /// Whether the partition was in sync at its last check.
+    pub fn is_in_sync(&self, partition: Partition) -> bool {
+        self.in_sync().contains_key(&partition)
     }
 
-    /// These are not known to be whole any more.
-    pub fn doubt(&self, partitions: &[Partition]) {
-        self.whole().retain(|partition, _| !partitions.contains(partition));
+    /// Records that these partitions are no longer known to be in sync.
+    pub fn invalidate(&self, partitions: &[Partition]) {
+        self.in_sync().retain(|partition, _| !partitions.contains(partition));
     }
 
-    /// A look at a partition of blocks met references without data in these leaves.
-    pub(crate) fn note_lacking(&self, partition: Partition, leaves: LeafSet) {
-        locked(&self.lacking).insert(partition, leaves);
+    /// Records the leaves of a partition of blocks that have references without data.
+    pub(crate) fn record_missing_leaves(&self, partition: Partition, leaves: LeafSet) {
+        locked(&self.missing_leaves).insert(partition, leaves);
     }
 
-    /// Where the last look at a partition of blocks met references without data.
-    pub(crate) fn lacking(&self, partition: Partition) -> LeafSet {
-        locked(&self.lacking).get(&partition).copied().unwrap_or_default()
+    /// The leaves in which the last check of a partition of blocks found references without data.
+    pub(crate) fn missing_leaves(&self, partition: Partition) -> LeafSet {
+        locked(&self.missing_leaves)
+            .get(&partition)
+            .copied()
+            .unwrap_or_default()
     }
 
-    /// Partitions of blocks of which every reference had its data when it was last looked at.
-    pub fn complete(&self, known: &Known) -> Vec<Partition> {
-        let whole = self.whole();
+    /// The partitions of blocks in which every reference had its data at the last check.
+    pub fn complete(&self, known: &LayoutSnapshot) -> Vec<Partition> {
+        let in_sync = self.in_sync();
         let newest = known.peer.knowledge.newest();
         let of_blocks = newest.into_iter().flat_map(|newest| newest.block_partitions());
         of_blocks
-            .filter(|partition| whole.contains_key(partition) && self.lacking(*partition).is_empty())
+            .filter(|partition| in_sync.contains_key(partition) && self.missing_leaves(*partition).is_empty())
             .collect()
     }
 
-    /// So much was found here.
-    pub(crate) fn note_held(&self, partition: Partition, held: Count) {
+    /// Records the counted size of a partition.
+    pub(crate) fn record_size(&self, partition: Partition, held: Count) {
         locked(&self.held).insert(partition, held);
     }
 
-    /// So much was added to what was found here.
-    pub(crate) fn note_copied(&self, partition: Partition, copied: Amount) {
+    /// Adds copied data to the counted size of a partition.
+    pub(crate) fn record_copy(&self, partition: Partition, copied: Amount) {
         if let Some(held) = locked(&self.held).get_mut(&partition) {
             held.amount = held.amount.plus(copied);
         }
     }
 
-    /// What is known to be here.
+    /// The last known size of a partition.
     pub fn held(&self, partition: Partition) -> Option<Count> {
         locked(&self.held).get(&partition).copied()
     }
 
-    /// The same of all partitions.
+    /// The last known sizes of all partitions.
     pub(crate) fn all_held(&self) -> BTreeMap<Partition, Count> {
         locked(&self.held).clone()
     }
 
-    /// A partition was compared, and copied where something was missing. Is it for want of room that it is not whole?
-    pub(crate) fn note_compared(&self, partition: Partition, lacks_room: bool) {
-        locked(&self.compared).insert(partition, lacks_room);
+    /// Records that a partition was compared, and whether a lack of space prevented its repair.
+    pub(crate) fn record_comparison(&self, partition: Partition, is_disk_full: bool) {
+        locked(&self.compared).insert(partition, is_disk_full);
     }
 
-    /// Those of these that were not compared since the process started.
+    /// Those of these partitions that have not been compared since the process started.
     pub fn uncompared(&self, partitions: &[Partition]) -> Vec<Partition> {
         let compared = locked(&self.compared);
         let others = partitions.iter().filter(|partition| !compared.contains_key(partition));
         others.copied().collect()
     }
 
-    /// Partitions in which something is missing for which there is no room.
+    /// The partitions whose missing data this node has no space for.
     pub(crate) fn without_room(&self) -> Vec<Partition> {
         let compared = locked(&self.compared);
-        let lacking = compared.iter().filter(|(_, lacks_room)| **lacks_room);
-        lacking.map(|(partition, _)| *partition).collect()
+        let full = compared.iter().filter(|(_, is_disk_full)| **is_disk_full);
+        full.map(|(partition, _)| *partition).collect()
     }
 
     /// Blocks that the last repairs found at no node.
-    pub fn lost(&self) -> MutexGuard<'_, BTreeMap<Partition, Lost>> {
+    pub fn lost(&self) -> MutexGuard<'_, BTreeMap<Partition, LostBlocks>> {
         locked(&self.lost)
     }
 
     /// Replaces the unreadable objects of a partition of rows.
-    pub fn note_unreadable(&self, partition: Partition, lost: &Lost) {
+    pub fn record_unreadable(&self, partition: Partition, lost: &LostBlocks) {
         match lost.is_empty() {
             true => locked(&self.unreadable).remove(&partition),
             false => locked(&self.unreadable).insert(partition, lost.clone()),
@@ -140,24 +142,24 @@ impl Copies {
         all.map(|(partition, lost)| (*partition, lost.blocks())).collect()
     }
 
-    /// The references to them, always in the same order.
+    /// The references to lost blocks, in a stable order.
     pub(crate) fn lost_references(&self) -> Vec<BlockReference> {
         let (lost, unreadable) = (self.lost(), locked(&self.unreadable));
         let all = lost.values().chain(unreadable.values());
-        all.flat_map(Lost::references).cloned().collect()
+        all.flat_map(LostBlocks::references).cloned().collect()
     }
 
-    /// Nothing is known any more of partitions that are not among these.
-    pub fn retain(&self, mine: &[Partition]) {
-        self.whole().retain(|partition, _| mine.contains(partition));
-        locked(&self.held).retain(|partition, _| mine.contains(partition));
-        self.lost().retain(|partition, _| mine.contains(partition));
-        locked(&self.unreadable).retain(|partition, _| mine.contains(partition));
-        locked(&self.compared).retain(|partition, _| mine.contains(partition));
+    /// Discards the state of all partitions except these.
+    pub fn retain(&self, assigned: &[Partition]) {
+        self.in_sync().retain(|partition, _| assigned.contains(partition));
+        locked(&self.held).retain(|partition, _| assigned.contains(partition));
+        self.lost().retain(|partition, _| assigned.contains(partition));
+        locked(&self.unreadable).retain(|partition, _| assigned.contains(partition));
+        locked(&self.compared).retain(|partition, _| assigned.contains(partition));
     }
 }
 
 fn locked<T>(table: &Table<T>) -> MutexGuard<'_, BTreeMap<Partition, T>> {
-    // Entries come and go one by one, so what a panicking holder left is whole.
+    // Each update affects one entry, so a panic leaves the table consistent.
     table.lock().unwrap_or_else(PoisonError::into_inner)
 }

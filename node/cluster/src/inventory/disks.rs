@@ -1,4 +1,4 @@
-//! The state of the disks of a node. It travels as JSON, in a [`Condition`](crate::Condition).
+//! The state of a node's disks. It is sent as JSON, in a [`Condition`](crate::Condition).
 
 use serde::{Deserialize, Serialize};
 use trellis_env::Boxed;
@@ -8,11 +8,11 @@ use crate::sync::Arc;
 /// A storage directory of a node, possibly on a dedicated disk.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Disk"))]
-pub struct DiskSeen {
+pub struct DiskReport {
     /// The path of the directory.
     pub folder: String,
     /// The kind of data in the directory.
-    pub holds: DiskHolds,
+    pub holds: DiskContents,
     /// The size of its file system, or null if it is unknown.
     pub size_bytes: Option<u64>,
     /// The free space, excluding the reserve, or null if it is unknown.
@@ -27,7 +27,7 @@ pub struct DiskSeen {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "DiskContents"))]
 #[serde(rename_all = "kebab-case")]
-pub enum DiskHolds {
+pub enum DiskContents {
     /// Rows, and also blocks if the node has no other block directory.
     Data,
     /// Only blocks.
@@ -61,5 +61,5 @@ pub enum DiskState {
     Other,
 }
 
-/// Looks at the disks of this node.
-pub type LookAtDisks = Arc<dyn Fn() -> Boxed<'static, Vec<DiskSeen>> + Send + Sync>;
+/// A function that returns the current state of this node's disks.
+pub type DiskProbe = Arc<dyn Fn() -> Boxed<'static, Vec<DiskReport>> + Send + Sync>;

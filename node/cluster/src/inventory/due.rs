@@ -1,4 +1,4 @@
-//! Partitions that a node is to compare with the other replicas, and which of them comes first.
+//! The priority queue of partitions that are due for anti-entropy repair.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,106 +6,106 @@ use trellis_spec::layout::Partition;
 
 use crate::sync::{Mutex, MutexGuard, Notify, PoisonError};
 
-/// Why a partition is looked at. Trouble comes first.
+/// The reason why a partition is due, in order of priority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Occasion {
-    /// Something is known to be missing.
-    Trouble,
-    /// It is its turn.
-    Turn,
+pub enum Priority {
+    /// Data is known or suspected to be missing.
+    Urgent,
+    /// It is a routine check.
+    Routine,
 }
 
-/// See the module.
+/// The partitions that are waiting for a check or are being checked.
 #[derive(Debug, Default)]
 pub struct Due {
     table: Mutex<Table>,
-    some: Notify,
+    added_signal: Notify,
 }
 
 #[derive(Debug, Default)]
 struct Table {
-    /// By occasion, those that wait longest come first.
-    waiting: BTreeMap<Partition, (Occasion, u64)>,
-    taken: BTreeSet<Partition>,
+    /// The priority and sequence number of each partition. Within one priority, the order is FIFO.
+    waiting: BTreeMap<Partition, (Priority, u64)>,
+    in_progress: BTreeSet<Partition>,
     added: u64,
 }
 
-/// The holder of this looks at the partition; nobody else does meanwhile.
+/// The exclusive right to check a partition.
 #[derive(Debug)]
-pub struct Taken<'a> {
+pub struct CheckGuard<'a> {
     due: &'a Due,
     pub partition: Partition,
-    pub(crate) occasion: Occasion,
+    pub(crate) priority: Priority,
 }
 
 impl Due {
-    /// These are to be looked at.
-    pub fn add(&self, partitions: impl IntoIterator<Item = Partition>, occasion: Occasion) {
+    /// Enqueues partitions. One that is already waiting keeps its position unless its priority rises.
+    pub fn add(&self, partitions: impl IntoIterator<Item = Partition>, priority: Priority) {
         {
             let mut table = self.table();
             table.added += 1;
-            let new = (occasion, table.added);
+            let new = (priority, table.added);
             for partition in partitions {
                 let known = table.waiting.entry(partition).or_insert(new);
                 *known = new.min(*known);
             }
         }
-        self.some.notify_one();
+        self.added_signal.notify_one();
     }
 
-    /// Returns when some were added since it returned last.
-    pub async fn some(&self) {
-        self.some.notified().await;
+    /// Waits until partitions have been added since this method last returned.
+    pub async fn added(&self) {
+        self.added_signal.notified().await;
     }
 
-    /// The next one, unless somebody looks at all that are left.
-    pub fn take(&self) -> Option<Taken<'_>> {
+    /// Dequeues the first partition that is not already being checked.
+    pub fn take(&self) -> Option<CheckGuard<'_>> {
         let mut table = self.table();
         let free = table
             .waiting
             .iter()
-            .filter(|(partition, _)| !table.taken.contains(partition));
-        let (partition, (occasion, _)) = free
-            .min_by_key(|(partition, turn)| (**turn, **partition))
-            .map(|(partition, turn)| (*partition, *turn))?;
+            .filter(|(partition, _)| !table.in_progress.contains(partition));
+        let (partition, (priority, _)) = free
+            .min_by_key(|(partition, rank)| (**rank, **partition))
+            .map(|(partition, rank)| (*partition, *rank))?;
         table.waiting.remove(&partition);
-        table.taken.insert(partition);
-        Some(Taken {
+        table.in_progress.insert(partition);
+        Some(CheckGuard {
             due: self,
             partition,
-            occasion,
+            priority,
         })
     }
 
-    /// Forgets all others.
+    /// Removes all waiting partitions except these.
     pub fn retain(&self, partitions: &[Partition]) {
         self.table()
             .waiting
             .retain(|partition, _| partitions.contains(partition));
     }
 
-    /// How many wait.
+    /// The number of waiting partitions.
     pub fn len(&self) -> usize {
         self.table().waiting.len()
     }
 
     fn table(&self) -> MutexGuard<'_, Table> {
-        // Entries are replaced one by one.
+        // Each update affects one entry, so a panic leaves the table consistent.
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Taken<'_> {
-    /// Has trouble come since it was taken?
-    pub fn is_troubled(&self) -> bool {
+impl CheckGuard<'_> {
+    /// Whether data was reported missing since the partition was dequeued.
+    pub fn has_urgent_request(&self) -> bool {
         let table = self.due.table();
         let waiting = table.waiting.get(&self.partition);
-        waiting.is_some_and(|(occasion, _)| *occasion == Occasion::Trouble)
+        waiting.is_some_and(|(priority, _)| *priority == Priority::Urgent)
     }
 }
 
-impl Drop for Taken<'_> {
+impl Drop for CheckGuard<'_> {
     fn drop(&mut self) {
-        self.due.table().taken.remove(&self.partition);
+        self.due.table().in_progress.remove(&self.partition);
     }
 }

@@ -1,5 +1,6 @@
-//! What a node knows about its own copies: since when a partition was not seen to be whole, how much was found there, and
-//! what keeps it from being whole. It is lost with the process, for a disk may have changed while nobody looked.
+//! The state of a node's replicas: when each partition was last in sync, its size, and what prevents its repair.
+//!
+//! The state is not persisted, because a disk may change while the node is stopped.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,24 +13,24 @@ use trellis_link::fanout;
 use trellis_spec::layout::{Layout, LayoutVersion, Partition};
 use trellis_spec::quorum::NodeId;
 
-use super::contact::{Contact, LOOK_AFTER};
+use super::contact::{COMPARE_DELAY, Contact};
 use super::copies::Copies;
 use super::corrupt::Unrepaired;
-use super::due::{Due, Occasion};
+use super::due::{Due, Priority};
 use super::misses::Misses;
-use super::moves::Moves;
+use super::moves::CopyCounter;
+use super::reclaimable::ReclaimableSpace;
 use super::recovery::RecoveryProgress;
-use super::returning::Returning;
-use super::trees::ToldTrees;
+use super::trees::SentTrees;
 use super::workers::{Worker, WorkerReport, WorkerState, Workers};
 use crate::blocks::presence::DiskScans;
 use crate::common::amount::{Amount, Count};
-use crate::layouts::Known;
+use crate::layouts::LayoutSnapshot;
 
 /// The state of a node's replicas, as verified by that node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "ReplicaReport"))]
-pub struct Evidence {
+pub struct ReplicaReport {
     /// The latest layout version that the node knows.
     #[cfg_attr(feature = "schema", schemars(with = "u64"))]
     pub layout: LayoutVersion,
@@ -73,96 +74,97 @@ pub struct Evidence {
     pub scrubbed_us: Option<u64>,
 }
 
-/// What the repairer and the scrubber of a node found out.
+/// The shared in-memory state of a node's repairs, scrub and other background workers.
 #[derive(Debug, Default)]
-pub struct Repairs {
-    /// What was seen of the copies.
+pub struct RepairState {
+    /// The results of checks of the local replicas.
     pub copies: Copies,
     pub contact: Contact,
-    /// What others missed.
+    /// The writes that other nodes have missed.
     pub(crate) misses: Misses,
-    /// What they and others are doing.
+    /// The progress of all background workers.
     pub workers: Workers,
-    /// When the disks were asked for blocks.
-    pub looks: DiskScans,
-    /// What others were told of this node's copies.
-    pub told: ToldTrees,
-    pub repaired: Arc<Moves>,
+    /// The latest disk scan of each partition of blocks.
+    pub disk_scans: DiskScans,
+    /// The digest trees whose roots were sent to peers.
+    pub sent_trees: SentTrees,
+    pub repaired: Arc<CopyCounter>,
     pub damaged: AtomicU64,
     pub corrupt: Unrepaired,
-    /// Zero: not yet.
+    /// The start of the last complete scrub, in microseconds since the Unix epoch; zero if there was none.
     pub scrubbed_us: AtomicU64,
     pub due: Due,
-    /// What the collector will delete, and when.
-    pub returning: Returning,
+    /// The space that garbage collection will reclaim, and when.
+    pub reclaimable: ReclaimableSpace,
     pub recovery: RecoveryProgress,
-    /// Somebody wants every block read now.
+    /// Signals that an operator has requested a scrub.
     pub scrub: Notify,
 }
 
-impl Repairs {
-    /// Looks at these partitions soon, for something may be missing.
+impl RepairState {
+    /// Schedules an urgent repair of these partitions, because data may be missing.
     pub(crate) fn repair_now(&self, partitions: impl IntoIterator<Item = Partition>) {
-        self.due.add(partitions, Occasion::Trouble);
+        self.due.add(partitions, Priority::Urgent);
     }
 
-    /// Compares everything that this node holds.
-    pub(crate) fn compare_all(&self, known: &Known) {
-        self.due.add(mine(known), Occasion::Turn);
+    /// Schedules a routine comparison of all partitions of this node.
+    pub(crate) fn compare_all(&self, known: &LayoutSnapshot) {
+        self.due.add(assigned_partitions(known), Priority::Routine);
     }
 
     /// Schedules the comparison that follows when replicas are reachable again.
-    pub(crate) fn compare_after_return(&self, known: &Known) {
-        let (returned, mut partitions) = (self.contact.take_returned(), mine(known));
+    pub(crate) fn compare_after_return(&self, known: &LayoutSnapshot) {
+        let (returned, mut partitions) = (self.contact.take_returned(), assigned_partitions(known));
         if let Some(layout) = large_layout(known) {
             partitions.retain(|partition| layout.replicas(*partition).iter().any(|node| returned.contains(node)));
         }
-        self.due.add(partitions, Occasion::Turn);
+        self.due.add(partitions, Priority::Routine);
     }
 
-    /// Something is gone that was there: nothing is known of these any more, and others may be gone as well.
-    pub fn doubt(&self, partitions: &[Partition]) {
-        self.copies.doubt(partitions);
-        self.looks.doubt(partitions);
+    /// Handles a loss of local data. Other data may be lost as well, so these partitions are scanned again and
+    /// repaired.
+    pub fn report_loss(&self, partitions: &[Partition]) {
+        self.copies.invalidate(partitions);
+        self.disk_scans.invalidate(partitions);
         self.repair_now(partitions.iter().copied());
     }
 
-    /// A node says that writes to these partitions did not come here: they are not known to be whole any more.
+    /// Handles a peer's notification that this node missed writes to these partitions.
     pub(crate) fn missed(&self, partitions: &[Partition]) {
-        self.copies.doubt(partitions);
+        self.copies.invalidate(partitions);
         self.repair_now(partitions.iter().copied());
     }
 
-    /// Nothing is known any more of partitions that are not among these.
-    pub fn retain(&self, mine: &[Partition]) {
-        self.copies.retain(mine);
-        self.due.retain(mine);
+    /// Discards the state of all partitions except these.
+    pub fn retain(&self, assigned: &[Partition]) {
+        self.copies.retain(assigned);
+        self.due.retain(assigned);
     }
 
-    /// Begins to read every block now.
+    /// Starts a scrub of all blocks now.
     pub fn scrub_now(&self) {
         self.scrub.notify_one();
     }
 
-    /// What is known, but for the disks.
-    pub fn evidence(&self, env: &Env, known: &Known) -> Evidence {
-        let mine = mine(known);
+    /// The report on this node's replicas. The caller must fill in `is_old_copy` and `disk_away`.
+    pub fn evidence(&self, env: &Env, known: &LayoutSnapshot) -> ReplicaReport {
+        let assigned = assigned_partitions(known);
         let newest = known.newest();
-        let whole = self.copies.whole();
+        let in_sync = self.copies.in_sync();
         let failed_at = |partition| match large_layout(known) {
             Some(layout) => self.contact.failed_among(&layout.replicas(partition)),
             None => self.contact.failed_at(),
         };
         let (mut unsynced, mut doubtful, mut outdated) = (Vec::new(), Vec::new(), Vec::new());
         let mut whole_until_us = u64::MAX;
-        for partition in &mine {
+        for partition in &assigned {
             if known.synced(*partition, known.peer.me) < newest && newest > LayoutVersion(1) {
                 unsynced.push(*partition);
             }
-            match whole.get(partition).filter(|_| !self.corrupt.affects(*partition)) {
-                Some(seen) => {
-                    whole_until_us = whole_until_us.min(seen.until_us);
-                    if seen.layout != newest || failed_at(*partition).is_some_and(|failed_at| seen.at <= failed_at) {
+            match in_sync.get(partition).filter(|_| !self.corrupt.affects(*partition)) {
+                Some(check) => {
+                    whole_until_us = whole_until_us.min(check.until_us);
+                    if check.layout != newest || failed_at(*partition).is_some_and(|failed_at| check.at <= failed_at) {
                         outdated.push(*partition);
                     }
                 }
@@ -170,9 +172,9 @@ impl Repairs {
             }
         }
         let (lost, scrubbed_us) = (self.copies.lost_blocks(), self.scrubbed_us.load(Ordering::Relaxed));
-        Evidence {
+        ReplicaReport {
             layout: newest,
-            partitions: mine.len() as u64,
+            partitions: assigned.len() as u64,
             unsynced,
             doubtful,
             outdated,
@@ -182,7 +184,7 @@ impl Repairs {
             away: self.contact.away(|node| is_replica(known, node)),
             held: self.copies.all_held(),
             sync: self.workers.of(env, Worker::Migration),
-            comparison_left_s: self.left(env, Worker::Comparison).or_else(|| self.next_look(env)),
+            comparison_left_s: self.left(env, Worker::Comparison).or_else(|| self.next_round_s(env)),
             whole_until_us: if whole_until_us == u64::MAX { 0 } else { whole_until_us },
             repaired: self.repaired.now(),
             damaged_blocks: self.damaged.load(Ordering::Relaxed),
@@ -194,15 +196,16 @@ impl Repairs {
         self.workers.of(env, worker)?.seconds_left
     }
 
-    /// Between two looks: the pause until the next one, and as long as the last one took.
-    fn next_look(&self, env: &Env) -> Option<u64> {
+    /// Estimates the seconds until the next round finishes, if none is running: its delay plus the duration of the last
+    /// round.
+    fn next_round_s(&self, env: &Env) -> Option<u64> {
         let idle = self.workers.of(env, Worker::Comparison)?;
-        (idle.state == WorkerState::Idle).then(|| LOOK_AFTER.as_secs() + idle.seconds)
+        (idle.state == WorkerState::Idle).then(|| COMPARE_DELAY.as_secs() + idle.seconds)
     }
 }
 
-/// The partitions that this node is to hold.
-pub fn mine(known: &Known) -> Vec<Partition> {
+/// The partitions that the newest layout assigns to this node.
+pub fn assigned_partitions(known: &LayoutSnapshot) -> Vec<Partition> {
     let (me, newest) = (known.peer.me, known.peer.knowledge.newest());
     let all = newest.into_iter().flat_map(|newest| newest.partitions());
     all.filter(|partition| newest.is_some_and(|newest| newest.holds(me, *partition)))
@@ -210,13 +213,13 @@ pub fn mine(known: &Known) -> Vec<Partition> {
 }
 
 /// The newest layout, if it is that of a large cluster.
-fn large_layout(known: &Known) -> Option<&Layout> {
+fn large_layout(known: &LayoutSnapshot) -> Option<&Layout> {
     let newest = known.peer.knowledge.newest();
     newest.filter(|_| fanout::is_large(known.peer_count()))
 }
 
-/// Does the newest layout name it, and not as a gateway?
-fn is_replica(known: &Known, node: NodeId) -> bool {
+/// Whether the node is a storage node in the newest layout.
+fn is_replica(known: &LayoutSnapshot, node: NodeId) -> bool {
     let member = known.peer.knowledge.newest().and_then(|newest| newest.member(node));
     member.is_some_and(|member| member.role.stores())
 }

@@ -4,19 +4,19 @@ use std::collections::BTreeSet;
 
 use trellis_spec::row::{BlockName, BlockReference};
 
-/// References that a node remembers of one partition.
+/// The maximum number of references that are recorded per partition.
 const KEPT_MAX: usize = 10_000;
 
-/// What a repair found at no node.
+/// The blocks of one partition that a repair found on no node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Lost {
+pub struct LostBlocks {
     blocks: BTreeSet<BlockName>,
-    /// Who names them; not all, if they are very many.
+    /// The references to these blocks, up to `KEPT_MAX`.
     references: BTreeSet<BlockReference>,
 }
 
-impl Lost {
-    /// This one's data are nowhere.
+impl LostBlocks {
+    /// Records a reference whose data no node has.
     pub fn add(&mut self, reference: &BlockReference) {
         self.blocks.insert(reference.block);
         if self.references.len() < KEPT_MAX {
@@ -33,7 +33,7 @@ impl Lost {
         self.references.len() >= KEPT_MAX
     }
 
-    /// How many blocks.
+    /// The number of lost blocks.
     pub fn blocks(&self) -> u64 {
         self.blocks.len() as u64
     }

@@ -1,139 +1,145 @@
-//! Writes that a majority took and some replica did not: this node knows at once, for it coordinated them.
+//! Tracks the writes that this node coordinated and that a majority stored, but some replica did not.
 //!
-//! A node that missed something is told of the partitions, compares its copies and gets what it lacks. What is noted here stays
-//! until that node says, after it was told, that it has found the partition whole. A node of an older version cannot be told:
-//! of it, only a comparison that began later counts. All of it is lost with the process, which the others notice
-//! ([`crate::inventory::contact`]): they compare their copies then.
+//! That replica is notified of the affected partitions, and repairs them. A record is kept until the replica, after the
+//! notification, reports the partition as in sync. Older versions do not support the notification, so their records are
+//! kept until a comparison that started after the write. The records are lost in a restart, but the other nodes detect
+//! the restart ([`crate::inventory::contact`]) and compare their replicas.
 
 use std::collections::BTreeMap;
 
 use trellis_spec::layout::Partition;
 use trellis_spec::quorum::NodeId;
 
-use super::evidence::Evidence;
+use super::evidence::ReplicaReport;
 use crate::sync::{Mutex, MutexGuard, Notify, PoisonError};
 
-/// Why a replica did not take a write.
+/// The reason why a replica missed a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Miss {
-    /// It has no room.
+pub enum Miss {
+    /// It has no free space.
     Full,
-    /// Its clock is so far behind this node's that it refuses the stamp.
+    /// It rejected the stamp, because its clock is too far behind this node's.
     Clock,
-    /// It could not do it; its log says why.
+    /// It had a local error, which it has logged.
     Failed,
-    /// It did not answer in time, or followed another layout just then.
+    /// It did not reply in time, or had a different view of the layouts.
     Unreached,
 }
 
-/// See the module.
+/// The missed writes, by node and partition.
 #[derive(Debug, Default)]
 pub(crate) struct Misses {
     table: Mutex<Table>,
-    /// Somebody missed something.
-    pub news: Notify,
+    /// Signals a new missed write.
+    pub added: Notify,
 }
 
 #[derive(Debug, Default)]
 struct Table {
     missed: BTreeMap<(NodeId, Partition), Missed>,
-    /// Counts what happens here: what is noted, told and asked.
+    /// A logical clock that orders missed writes, notifications and status queries.
     moment: u64,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Missed {
     why: Miss,
-    noted: u64,
-    /// By this node's clock, in microseconds.
+    recorded: u64,
+    /// The time of the write, in microseconds by this node's clock.
     at_us: u64,
-    heard: Heard,
+    notification: Notification,
 }
 
-/// Does the node know that it missed something?
+/// Whether the node has been notified of the missed write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Heard {
-    No,
-    /// Since this moment.
-    Since(u64),
-    /// Its version does not know how to be told.
-    Never,
+enum Notification {
+    Pending,
+    /// It was notified at this logical time.
+    SentAt(u64),
+    /// Its version does not support notifications.
+    Unsupported,
 }
 
 impl Misses {
-    /// A node did not take a write.
-    pub fn note(&self, node: NodeId, partition: Partition, why: Miss, at_us: u64) {
+    /// Records that a node missed a write.
+    pub(crate) fn record(&self, node: NodeId, partition: Partition, why: Miss, at_us: u64) {
         {
             let mut table = self.table();
-            let (noted, heard) = (table.next(), Heard::No);
+            let (recorded, notification) = (table.next(), Notification::Pending);
             let missed = Missed {
                 why,
-                noted,
+                recorded,
                 at_us,
-                heard,
+                notification,
             };
             table.missed.insert((node, partition), missed);
         }
-        self.news.notify_one();
+        self.added.notify_one();
     }
 
-    /// Who is to be told of which partitions, until which moment.
-    pub(crate) fn to_tell(&self) -> (BTreeMap<NodeId, Vec<Partition>>, u64) {
+    /// The partitions of which each node must be notified, and the current logical time.
+    pub(crate) fn pending_notifications(&self) -> (BTreeMap<NodeId, Vec<Partition>>, u64) {
         let table = self.table();
-        let mut untold: BTreeMap<NodeId, Vec<Partition>> = BTreeMap::new();
+        let mut pending: BTreeMap<NodeId, Vec<Partition>> = BTreeMap::new();
         for ((node, partition), missed) in &table.missed {
-            if missed.heard == Heard::No {
-                untold.entry(*node).or_default().push(*partition);
+            if missed.notification == Notification::Pending {
+                pending.entry(*node).or_default().push(*partition);
             }
         }
-        (untold, table.moment)
+        (pending, table.moment)
     }
 
-    /// A node was told of all that was noted `until` then, or cannot be.
-    pub fn told(&self, node: NodeId, until: u64, can_hear: bool) {
+    /// Records that a node was notified of its misses up to the logical time `until`, or does not support
+    /// notifications.
+    pub(crate) fn record_notification(&self, node: NodeId, until: u64, is_supported: bool) {
         let mut table = self.table();
         let now = table.next();
-        let heard = if can_hear { Heard::Since(now) } else { Heard::Never };
+        let notification = if is_supported {
+            Notification::SentAt(now)
+        } else {
+            Notification::Unsupported
+        };
         let of_node = table.missed.iter_mut().filter(|((of, _), _)| *of == node);
         of_node
-            .filter(|(_, missed)| missed.noted <= until)
-            .for_each(|(_, missed)| missed.heard = heard);
+            .filter(|(_, missed)| missed.recorded <= until)
+            .for_each(|(_, missed)| missed.notification = notification);
     }
 
-    /// Now; a node that is asked after this tells of what it was told before.
+    /// Advances the logical clock. A report that is requested after this call reflects all earlier notifications.
     pub(crate) fn moment(&self) -> u64 {
         self.table().next()
     }
 
-    /// A node that was `asked` at this moment has seen what of its copies. Clocks may differ by `skew_us`.
-    pub fn hear(&self, node: NodeId, asked: u64, evidence: &Evidence, skew_us: u64) {
-        let is_whole = |partition: &Partition| {
+    /// Removes the records that a node's report shows to be repaired. The report was requested at the logical time
+    /// `requested`, and clocks may differ by `skew_us`.
+    pub(crate) fn on_report(&self, node: NodeId, requested: u64, evidence: &ReplicaReport, skew_us: u64) {
+        let is_in_sync = |partition: &Partition| {
             ![&evidence.unsynced, &evidence.doubtful]
                 .iter()
-                .any(|lacking| lacking.contains(partition))
+                .any(|partitions| partitions.contains(partition))
         };
         self.table().missed.retain(|(of, partition), missed| {
-            let has_compared = match missed.heard {
-                Heard::No => false,
-                Heard::Since(told) => told < asked,
-                Heard::Never => {
+            let has_compared = match missed.notification {
+                Notification::Pending => false,
+                Notification::SentAt(notified) => notified < requested,
+                Notification::Unsupported => {
                     let is_new = evidence.whole_until_us > missed.at_us.saturating_add(skew_us);
                     is_new && !evidence.outdated.contains(partition)
                 }
             };
-            *of != node || !has_compared || !is_whole(partition)
+            *of != node || !has_compared || !is_in_sync(partition)
         });
     }
 
-    /// What is still missed, but for what was noted of nodes that do not hold the partition any more.
-    pub fn now(&self, holds: impl Fn(NodeId, Partition) -> bool) -> BTreeMap<(NodeId, Partition), Miss> {
+    /// The writes that are still missing. Discards the records of nodes that no longer hold the partition.
+    pub(crate) fn now(&self, holds: impl Fn(NodeId, Partition) -> bool) -> BTreeMap<(NodeId, Partition), Miss> {
         let mut table = self.table();
         table.missed.retain(|(node, partition), _| holds(*node, *partition));
         table.missed.iter().map(|(of, missed)| (*of, missed.why)).collect()
     }
 
     fn table(&self) -> MutexGuard<'_, Table> {
-        // Entries are replaced one by one.
+        // Each update affects one entry, so a panic leaves the table consistent.
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,6 +1,7 @@
-//! What a node records in memory about its copies, those that others missed, and its background work.
+//! A node's in-memory records of its replicas, of the writes that other nodes missed, and of its background work.
 //!
-//! Replica, coordinator and workers write here, and replication health reads it. Nothing here calls a peer or a disk.
+//! The replica, the coordinator and the workers update them, and [`crate::health`] reads them. This module performs no
+//! I/O.
 
 pub mod contact;
 pub(crate) mod copies;
@@ -11,8 +12,8 @@ pub mod evidence;
 pub mod lost;
 pub(crate) mod misses;
 pub(crate) mod moves;
+pub mod reclaimable;
 pub(crate) mod recovery;
-pub mod returning;
 pub mod traffic;
 pub mod trees;
 pub mod workers;

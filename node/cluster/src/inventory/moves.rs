@@ -1,15 +1,15 @@
-//! Counts what was copied to this node.
+//! Counts the data that was copied to this node.
 
 use std::sync::{Mutex, PoisonError};
 
 use crate::common::amount::Amount;
 
-/// What was copied to this node since it started, for transitions or for repairs.
+/// The data that was copied to this node since it started, for layout transitions or for repairs.
 #[derive(Debug, Default)]
-pub struct Moves(Mutex<Amount>);
+pub struct CopyCounter(Mutex<Amount>);
 
-impl Moves {
-    /// What it is now.
+impl CopyCounter {
+    /// The current total.
     pub fn now(&self) -> Amount {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

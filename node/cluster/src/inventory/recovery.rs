@@ -1,4 +1,4 @@
-//! What the reconciliation after a forced layout is doing, for the status.
+//! The progress of the reconciliation after a forced layout, for status reports.
 
 use std::fmt;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -10,7 +10,7 @@ pub enum RecoveryStage {
     Survey,
     /// Reconciling the rows of buckets.
     Buckets,
-    /// Looking for objects with lost data. Deletion has resumed.
+    /// Searching for objects with lost data. Deletion has resumed.
     Audit,
 }
 

@@ -4,7 +4,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use trellis_s3api::front::Served;
+use trellis_s3api::front::RequestMetrics;
 
 /// The length of the interval that one sample covers. Intervals are aligned to the Unix epoch, so that the samples of
 /// different nodes can be added.
@@ -60,7 +60,7 @@ impl Sample {
         None
     }
 
-    pub fn record(&mut self, served: &Served) {
+    pub fn record(&mut self, served: &RequestMetrics) {
         self.client_errors += u64::from((400..500).contains(&served.status));
         self.server_errors += u64::from(served.status >= 500);
         self.received_bytes += served.received_bytes;
@@ -83,7 +83,7 @@ impl Default for TrafficHistory {
 
 impl TrafficHistory {
     /// Counts a request whose response started at `now_ms`.
-    pub fn record(&self, now_ms: u64, served: &Served) {
+    pub fn record(&self, now_ms: u64, served: &RequestMetrics) {
         let interval = now_ms / INTERVAL_MS;
         let mut ring = self.ring();
         let slot = &mut ring[(interval % INTERVALS) as usize];

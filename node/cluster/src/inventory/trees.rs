@@ -1,4 +1,4 @@
-//! Trees of digests whose roots were told to peers, which may ask for the leaves next.
+//! A cache of the digest trees whose roots were sent to peers, which may request the leaves next.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -6,31 +6,31 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use trellis_spec::digest::leaves::{Digest, Tree};
 use trellis_spec::layout::Partition;
 
-/// Trees that are remembered, of 10 KiB each at most: one for each partition, as a rule. A large one may take a minute to read
-/// at one replica, while another goes on through hundreds that are small. What is forgotten too soon is compared again some
-/// seconds later.
-pub const REMEMBERED_TREES: usize = 1_024;
+/// The capacity of the cache. A tree uses at most 10 KiB, and there is usually one per partition. One replica may need
+/// a minute to read a large partition while another processes hundreds of small ones. If a tree is evicted too early,
+/// the comparison is retried a few seconds later.
+pub const CACHED_TREES: usize = 1_024;
 
-/// Trees whose roots were told lately, the last one at the end.
+/// The most recently sent trees, oldest first.
 #[derive(Debug, Default)]
-pub struct ToldTrees(Mutex<VecDeque<(Partition, Digest, Tree)>>);
+pub struct SentTrees(Mutex<VecDeque<(Partition, Digest, Tree)>>);
 
-impl ToldTrees {
-    /// Remembers a tree; what is told of it is the root.
-    pub fn tell(&self, partition: Partition, tree: Tree) -> Digest {
+impl SentTrees {
+    /// Caches a tree and returns its root.
+    pub fn insert(&self, partition: Partition, tree: Tree) -> Digest {
         let (root, mut trees) = (tree.root(), self.trees());
-        trees.retain(|(of, told, _)| (*of, *told) != (partition, root));
+        trees.retain(|(of, sent, _)| (*of, *sent) != (partition, root));
         trees.push_back((partition, root, tree));
-        if trees.len() > REMEMBERED_TREES {
+        if trees.len() > CACHED_TREES {
             trees.pop_front();
         }
         root
     }
 
-    /// The tree of this root, if it is remembered.
-    pub fn recall(&self, partition: Partition, root: Digest) -> Option<Tree> {
+    /// The tree with this root, if it is still cached.
+    pub fn get(&self, partition: Partition, root: Digest) -> Option<Tree> {
         let trees = self.trees();
-        let mut found = trees.iter().filter(|(of, told, _)| (*of, *told) == (partition, root));
+        let mut found = trees.iter().filter(|(of, sent, _)| (*of, *sent) == (partition, root));
         found.next().map(|(_, _, tree)| tree.clone())
     }
 

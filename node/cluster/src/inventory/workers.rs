@@ -1,6 +1,6 @@
-//! What works in the background of a node: what each worker does, how far it is, and what went wrong last.
+//! The state, progress and last error of each background worker of a node.
 //!
-//! Workers say what they do as they do it; nothing here changes what they do. All of it is lost with the process.
+//! Workers report their progress here, and are not affected by it. The state is not persisted.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -12,7 +12,7 @@ use trellis_spec::layout::Partition;
 
 use crate::common::amount::Amount;
 
-/// Nobody looks how far something is that takes less.
+/// The progress of runs that are shorter than this is not reported to peers.
 const LONG_S: u64 = 5;
 
 /// A background worker.
@@ -44,7 +44,7 @@ pub enum Worker {
 }
 
 impl Worker {
-    /// What commands and metrics call it.
+    /// The name of the worker in commands and metrics.
     pub fn name(self) -> &'static str {
         match self {
             Worker::Migration => "migration",
@@ -60,7 +60,7 @@ impl Worker {
         }
     }
 
-    /// What its steps are.
+    /// The unit of the worker's steps.
     pub fn unit(self) -> &'static str {
         match self {
             Worker::Migration | Worker::Comparison | Worker::TombstoneGc => "partitions",
@@ -80,7 +80,7 @@ impl Worker {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "WorkProgress"))]
 #[serde(default)]
-pub struct WorkSeen {
+pub struct WorkProgress {
     /// The name of the worker.
     pub worker: String,
     /// The unit of the steps.
@@ -95,11 +95,11 @@ pub struct WorkSeen {
     pub seconds_left: u64,
 }
 
-impl WorkSeen {
-    /// Of a run that is worth telling.
+impl WorkProgress {
+    /// The progress of the current run, if it is expected to take at least [`LONG_S`].
     fn of(report: &WorkerReport) -> Option<Self> {
         let seconds_left = report.seconds_left.filter(|_| report.state == WorkerState::Working)?;
-        (report.seconds + seconds_left >= LONG_S).then(|| WorkSeen {
+        (report.seconds + seconds_left >= LONG_S).then(|| WorkProgress {
             worker: report.worker.name().to_owned(),
             unit: report.worker.unit().to_owned(),
             steps: report.steps,
@@ -193,8 +193,8 @@ struct Work {
     steps: u64,
     steps_done: u64,
     done: Amount,
-    began: Duration,
-    /// How long the last run took.
+    started: Duration,
+    /// The duration of the last run.
     took: Duration,
     runs: u64,
     ended_ms: Option<u64>,
@@ -203,7 +203,7 @@ struct Work {
 }
 
 impl WorkerReport {
-    /// Of one that did nothing yet.
+    /// The report of a worker that has not run yet.
     pub fn idle(worker: Worker) -> Self {
         Work::default().report(worker, Duration::ZERO)
     }
@@ -215,35 +215,35 @@ impl Workers {
         self.with(worker, |_| {});
     }
 
-    /// A run begins, of so many steps; 0 if that is not known.
+    /// Starts a run with this number of steps; 0 if the number is unknown.
     pub fn begin(&self, env: &Env, worker: Worker, steps: u64) {
         let now = env.clock.monotonic();
         self.with(worker, |work| {
             work.state = WorkerState::Working;
             work.paused = None;
             (work.steps, work.steps_done, work.done) = (steps, 0, Amount::default());
-            (work.began, work.took) = (now, Duration::ZERO);
+            (work.started, work.took) = (now, Duration::ZERO);
         });
     }
 
-    /// A step of the run is done.
+    /// Counts a completed step.
     pub fn step(&self, worker: Worker) {
         self.with(worker, |work| work.steps_done += 1);
     }
 
-    /// So many steps are to be done after those that are being done.
+    /// Sets the number of steps that remain after those in progress.
     pub fn expect(&self, worker: Worker, steps: usize) {
         self.with(worker, |work| {
             work.steps = work.steps_done + (work.partitions.len() + steps) as u64;
         });
     }
 
-    /// So much was done.
+    /// Adds to the amount of processed data.
     pub fn did(&self, worker: Worker, amount: Amount) {
         self.with(worker, |work| work.done = work.done.plus(amount));
     }
 
-    /// A partition is begun.
+    /// Records that work on a partition has started.
     pub fn enter(&self, env: &Env, worker: Worker, partition: Partition) {
         let now = env.clock.monotonic();
         self.with(worker, |work| {
@@ -251,7 +251,7 @@ impl Workers {
         });
     }
 
-    /// So much of a partition was copied.
+    /// Adds to the amount of data that was copied for a partition.
     pub fn copied(&self, worker: Worker, partition: Partition, amount: Amount) {
         self.with(worker, |work| {
             work.done = work.done.plus(amount);
@@ -261,14 +261,14 @@ impl Workers {
         });
     }
 
-    /// A partition is left, with or without success.
+    /// Records that work on a partition has ended, successfully or not.
     pub fn leave(&self, worker: Worker, partition: Partition) {
         self.with(worker, |work| {
             work.partitions.remove(&partition);
         });
     }
 
-    /// Something went wrong.
+    /// Records an error.
     pub fn failed(&self, env: &Env, worker: Worker, what: &impl ToString) {
         let error = WorkerError {
             what: what.to_string(),
@@ -277,19 +277,19 @@ impl Workers {
         self.with(worker, |work| work.last_error = Some(error));
     }
 
-    /// The run is over.
+    /// Finishes the run.
     pub fn end(&self, env: &Env, worker: Worker) {
         let (now, at_ms) = (env.clock.monotonic(), env.clock.wall_us() / 1000);
         self.with(worker, |work| {
             work.state = WorkerState::Idle;
-            work.took = now.saturating_sub(work.began);
+            work.took = now.saturating_sub(work.started);
             work.runs += 1;
             work.ended_ms = Some(at_ms);
             work.partitions.clear();
         });
     }
 
-    /// The run is over, and not all of it is done: for this reason. It begins again.
+    /// Ends an incomplete run that will be retried, and records the reason.
     pub fn pause(&self, env: &Env, worker: Worker, why: String) {
         self.end(env, worker);
         self.with(worker, |work| {
@@ -298,7 +298,7 @@ impl Workers {
         });
     }
 
-    /// Nothing is left to be done by who could not go on.
+    /// Marks a paused worker as idle, because it has no work left.
     pub(crate) fn unpause(&self, worker: Worker) {
         self.with(worker, |work| {
             if work.state == WorkerState::Paused {
@@ -308,19 +308,19 @@ impl Workers {
         });
     }
 
-    /// How all of them are.
+    /// The reports of all workers.
     pub fn report(&self, env: &Env) -> Vec<WorkerReport> {
         let now = env.clock.monotonic();
         let table = self.table();
         table.iter().map(|(worker, work)| work.report(*worker, now)).collect()
     }
 
-    /// What is under way and takes a while.
-    pub(crate) fn under_way(&self, env: &Env) -> Vec<WorkSeen> {
-        self.report(env).iter().filter_map(WorkSeen::of).collect()
+    /// The progress of the long runs that are in progress.
+    pub(crate) fn long_runs(&self, env: &Env) -> Vec<WorkProgress> {
+        self.report(env).iter().filter_map(WorkProgress::of).collect()
     }
 
-    /// How one of them is, if it ever worked.
+    /// The report of one worker, if it has registered or run.
     pub fn of(&self, env: &Env, worker: Worker) -> Option<WorkerReport> {
         let now = env.clock.monotonic();
         self.table().get(&worker).map(|work| work.report(worker, now))
@@ -331,7 +331,7 @@ impl Workers {
     }
 
     fn table(&self) -> MutexGuard<'_, BTreeMap<Worker, Work>> {
-        // What a panicking holder left is whole: every field means something by itself.
+        // Every field is valid on its own, so a panic leaves the table consistent.
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -339,14 +339,14 @@ impl Workers {
 impl Work {
     fn report(&self, worker: Worker, now: Duration) -> WorkerReport {
         let took = match self.state {
-            WorkerState::Working => now.saturating_sub(self.began),
+            WorkerState::Working => now.saturating_sub(self.started),
             WorkerState::Idle | WorkerState::Paused => self.took,
         };
         let per_s = |count: u64| (u128::from(count) * 1000 / took.as_millis().max(1)).try_into();
-        let partition = |(partition, (began, done)): (&Partition, &(Duration, Amount))| PartitionWork {
+        let partition = |(partition, (started, done)): (&Partition, &(Duration, Amount))| PartitionWork {
             partition: partition.0,
             done: *done,
-            seconds: now.saturating_sub(*began).as_secs(),
+            seconds: now.saturating_sub(*started).as_secs(),
         };
         WorkerReport {
             worker,
@@ -366,7 +366,7 @@ impl Work {
         }
     }
 
-    /// As long as the steps that are left take at the rate of those that are done.
+    /// Estimates the remaining time from the rate of the completed steps.
     fn left(&self, took: Duration) -> Option<Duration> {
         let left = self.steps.checked_sub(self.steps_done)?;
         let is_known = self.state == WorkerState::Working && self.steps_done > 0;

@@ -4,9 +4,9 @@ use bytes::Bytes;
 use trellis_env::tags::layout_record;
 use trellis_spec::layout::{LayoutVersion, Partition};
 use trellis_spec::quorum::NodeId;
-use trellis_storage::{Change, Room, RowsError};
+use trellis_storage::{Change, RowsError, SpaceClass};
 
-use super::{CONTENTS, Known, Layouts, OLDEST, SYNCED, number_at};
+use super::{CONTENTS, LayoutSnapshot, Layouts, OLDEST, SYNCED, number_at};
 use crate::wire::encode;
 
 /// Whether the node's knowledge of layouts depends on this record.
@@ -15,18 +15,19 @@ pub(crate) fn is_knowledge(key: &[u8]) -> bool {
 }
 
 impl Layouts {
-    /// Replaces a corrupt record. Returns false for a vote in an election that is not decided yet, in which the node abstains.
+    /// Replaces a corrupt record. Returns false for a vote in an election that is not decided yet, in which the node
+    /// abstains.
     pub fn rewrite(&self, key: &[u8]) -> Result<bool, RowsError> {
         let _writing = self.lock();
         let Some(change) = replacement(&self.now(), key) else {
             return Ok(false);
         };
         let batch = vec![(Bytes::copy_from_slice(key), change)];
-        self.rows.apply_within(batch, Room::Upkeep).map(|_| true)
+        self.rows.apply_within(batch, SpaceClass::Upkeep).map(|_| true)
     }
 }
 
-fn replacement(known: &Known, key: &[u8]) -> Option<Change> {
+fn replacement(known: &LayoutSnapshot, key: &[u8]) -> Option<Change> {
     let number = key.last_chunk().copied().map(u64::from_be_bytes);
     let (version, partition) = (number.map(LayoutVersion), number_at(key, 2).map(Partition));
     let knowledge = &known.peer.knowledge;

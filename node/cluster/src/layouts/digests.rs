@@ -1,13 +1,13 @@
-//! Digests of the sync announcements that a node knows, by which gossip finds out what to send.
+//! Digests of the sync announcements that a node knows, from which gossip determines which ones to send.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use trellis_spec::layout::{Announcement, Heard};
+use trellis_spec::layout::{Announcement, AnnouncementSet};
 
 /// The number of ranges into which the partitions are divided. It is part of link version 14.
 const RANGES: usize = 128;
 
-/// The digests of one state of [`Heard`].
+/// The digests of one state of [`AnnouncementSet`].
 #[derive(Debug)]
 pub struct Digests {
     /// The digest of all announcements. A peer that was built with another hasher always appears to differ.
@@ -19,14 +19,14 @@ pub struct Digests {
 
 impl Digests {
     /// Computes the digests in a cluster that has this many partitions, of rows and blocks together.
-    pub fn of(heard: &Heard, partitions: usize) -> Self {
+    pub fn of(synced: &AnnouncementSet, partitions: usize) -> Self {
         let mut hasher = DefaultHasher::new();
         let mut digests = Digests {
             total: 0,
             ranges: vec![0; RANGES],
             partitions_per_range: partitions.div_ceil(RANGES).max(1),
         };
-        for announcement in heard.announcements() {
+        for announcement in synced.announcements() {
             announcement.hash(&mut hasher);
             let range = digests.range_of(&announcement);
             let fields = [

@@ -1,32 +1,32 @@
-//! What comes of forced layouts: who was declared lost, and who follows layouts that others do not.
+//! The nodes that a forced layout excludes: those declared lost, and those whose layouts it overrules.
 //!
-//! Both are seen in what nodes know of layouts, and neither serves any more. Nodes that know the forced layout also
-//! refuse them.
+//! A node detects both cases from its knowledge of layouts, and stops serving. Nodes that know the forced layout also
+//! reject its requests.
 
 use std::fmt;
 
 use trellis_link::PeerId;
 use trellis_spec::layout::{Decree, Epoch, Layout, LayoutHash, LayoutMark, LayoutVersion};
 
-use super::Known;
+use super::LayoutSnapshot;
 
-/// Two layouts of one number, and the epochs of those who follow them.
+/// A conflict between two layouts with the same version, in which this node's layout has lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Overruled {
-    /// The number.
+    /// The version of both layouts.
     pub version: LayoutVersion,
-    /// Of the newest forced layout that this node knew.
+    /// The epoch of the newest forced layout that this node knew.
     pub ours: Epoch,
-    /// The newest one that the other knew.
+    /// The newest forced layout that the other node knew.
     pub theirs: Decree,
 }
 
-/// Why a node must not serve, for all that layouts tell.
+/// The reason why a forced layout prevents a node from serving.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fenced {
-    /// It was declared lost, in this layout.
+    /// It was declared lost in this layout.
     Lost(LayoutVersion, Epoch),
-    /// It follows layouts of a lower epoch than others, or of the same epoch and a lower hash.
+    /// Its layouts have a lower epoch than those of other nodes, or the same epoch and a lower hash.
     Overruled(Overruled),
 }
 
@@ -52,7 +52,7 @@ impl fmt::Display for Fenced {
     }
 }
 
-impl Known {
+impl LayoutSnapshot {
     /// Why this node must not serve, if so.
     pub fn fenced(&self) -> Option<Fenced> {
         let is_lost = |layout: &&Layout| {
@@ -60,7 +60,7 @@ impl Known {
             forced.is_some_and(|forced| forced.lost.contains(&self.peer.me))
         };
         if !self.peer.knowledge.lost().contains(&self.peer.me) {
-            // It may have heard of a newer force on its own side since.
+            // This node may since have learned a newer forced layout from its own side.
             let overruled = self.overruled.filter(|overruled| overruled.theirs > self.decree);
             return overruled.map(Fenced::Overruled);
         }
@@ -69,7 +69,7 @@ impl Known {
         Some(Fenced::Lost(layout.version, epoch))
     }
 
-    /// Is this the key of a node that was declared lost, and of no member now?
+    /// Whether the key belongs to a node that was declared lost, and to no current member.
     pub(crate) fn is_lost(&self, key: PeerId) -> bool {
         let knowledge = &self.peer.knowledge;
         let has_key = |layout: &Layout, lost: bool| {
@@ -81,12 +81,12 @@ impl Known {
             && !knowledge.newest().is_some_and(|newest| has_key(newest, false))
     }
 
-    /// What requests say of the newest layout.
+    /// The identifier of the newest layout that requests carry.
     pub fn mark(&self) -> LayoutMark {
         LayoutMark::of(&self.hash)
     }
 
-    /// Does this node know a layout of this number with another hash?
+    /// Whether this node knows a layout with this version and a different hash.
     pub fn differs(&self, version: LayoutVersion, hash: &LayoutHash) -> bool {
         if version == self.newest() {
             return self.hash != *hash;
@@ -95,8 +95,8 @@ impl Known {
         known.is_some_and(|layout| layout.hash() != *hash)
     }
 
-    /// A forced layout was learned.
-    pub(super) fn note_force(&self, layout: &Layout) {
+    /// Logs a newly learned layout if it was forced.
+    pub(super) fn log_force(&self, layout: &Layout) {
         let Some(forced) = &layout.forced else { return };
         let (version, epoch) = (layout.version.0, forced.epoch.0);
         let (lost, doubtful, gone) = (forced.lost.len(), forced.doubtful.len(), forced.gone.len());

@@ -1,7 +1,7 @@
-//! This node's records of what forced layouts have lost.
+//! This node's records of the data that forced layouts have lost.
 //!
-//! The evidence does not last, because garbage collection drops the references of lost rows, and shards move. The records serve
-//! only reports, so a failure to read or write them is logged and otherwise ignored.
+//! The evidence does not last, because garbage collection drops the references of lost rows, and shards move. The
+//! records serve only reports, so a failure to read or write them is logged and otherwise ignored.
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -10,12 +10,13 @@ use trellis_env::tags::layout_record;
 use trellis_env::tags::table::LAYOUTS;
 use trellis_spec::layout::LayoutVersion;
 use trellis_spec::row::{BucketId, RowKey, VersionedKey, successor};
-use trellis_storage::{Batch, Change, Room, Rows};
+use trellis_storage::{Batch, Change, Rows, SpaceClass};
 
 use super::Layouts;
 use crate::wire::{decode, encode};
 
-/// Followed by a bucket's ID and a layout version. The row with only this key has the newest layout whose ranges are recorded.
+/// Followed by a bucket's ID and a layout version. The row with only this key has the newest layout whose ranges are
+/// recorded.
 const RANGES: &[u8] = &[LAYOUTS, layout_record::DAMAGED_RANGES];
 /// Followed by a bucket's ID and an object key.
 const KEYS: &[u8] = &[LAYOUTS, layout_record::MISSING_KEYS];
@@ -107,7 +108,7 @@ impl<'a> LossRecords<'a> {
     /// Returns whether the change was made.
     fn apply(self, key: Vec<u8>, change: Change) -> bool {
         let batch: Batch = vec![(Bytes::from(key), change)];
-        let applied = self.rows.apply_within(batch, Room::Upkeep);
+        let applied = self.rows.apply_within(batch, SpaceClass::Upkeep);
         if let Err(error) = &applied {
             tracing::warn!(%error, "cannot record a loss; `trellis repair lost` may be incomplete");
         }

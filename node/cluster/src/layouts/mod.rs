@@ -1,13 +1,14 @@
-//! What this node knows of layouts, at hand and on disk.
+//! This node's knowledge of layouts, in memory and on disk.
 //!
-//! It only grows. A change is visible at once and durable later, as with rows; so every answer waits until the newest
-//! change is durable ([`Known::written_at`]). That makes a raised view the fence that the protocol asks for: what is
-//! answered under it cannot be taken back by a crash.
+//! The knowledge only grows. As with rows, a change is visible before it is durable, so every reply waits until the
+//! newest change is on disk. A crash therefore cannot undo a view under which the node has replied, as fencing
+//! requires.
 
 pub(crate) mod corrupt;
 pub(crate) mod dates;
 pub mod digests;
 pub(crate) mod epochs;
+mod keys;
 pub(crate) mod losses;
 pub(crate) mod recovery;
 
@@ -21,14 +22,14 @@ use trellis_env::seeded::NodeRules;
 use trellis_env::tags::layout_record;
 use trellis_env::tags::table::LAYOUTS;
 use trellis_spec::layout::{
-    Announcement, Contradiction, Decree, Heard, Knowledge, Layout, LayoutHash, LayoutVersion, News, Partition, Tiding,
-    View, serve_elector, take_in,
+    Announcement, AnnouncementSet, Contradiction, Decree, Knowledge, Layout, LayoutDelta, LayoutHash, LayoutUpdate,
+    LayoutVersion, Partition, View, apply_update, serve_elector,
 };
 use trellis_spec::peer::Peer;
 use trellis_spec::quorum::NodeId;
 use trellis_spec::register::{Cell, Reply, Request};
 use trellis_spec::trace::{ElectorStep, LayoutsKnown, LayoutsStep, Record, Replacement};
-use trellis_storage::{Batch, CORRUPT_VALUE, Change, Position, Room, Rows, RowsError};
+use trellis_storage::{Batch, CORRUPT_VALUE, Change, Position, Rows, RowsError, SpaceClass};
 
 use crate::changes::{Changes, Signal};
 use crate::sync::{Mutex, MutexGuard, PoisonError, RwLock};
@@ -37,6 +38,7 @@ use crate::wire::{DecodeError, decode, encode};
 use dates::{Dates, retired};
 use digests::Digests;
 use epochs::Overruled;
+use keys::{contents_key, dates_key, election_key, oldest_key, synced_key};
 
 /// Key prefixes in the row store.
 const CONTENTS: &[u8] = &[LAYOUTS, layout_record::CONTENTS];
@@ -45,88 +47,88 @@ const SYNCED: &[u8] = &[LAYOUTS, layout_record::SYNCED];
 const ELECTIONS: &[u8] = &[LAYOUTS, layout_record::ELECTIONS];
 const DATES: &[u8] = &[LAYOUTS, layout_record::DATES];
 
-/// Why layouts cannot be read or written. What was known before is still known.
+/// An error in reading or writing layouts. The node's knowledge is unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum LayoutsError {
     /// The row store failed.
     #[error(transparent)]
     Rows(#[from] RowsError),
-    /// The row store holds something else.
+    /// A stored record cannot be decoded.
     #[error("the row store contains an unreadable layout: {0}; see docs/operate/corrupt-files.md")]
     Damaged(#[from] DecodeError),
-    /// Somebody's layouts were not elected, or this node's were not: one of the two was forced.
+    /// A peer has a different layout with this version, so one of the two was forced.
     #[error("two different layouts have version {}: one of them was forced", .0.0)]
     Conflict(LayoutVersion),
 }
 
-/// What is known now.
+/// A snapshot of a node's knowledge of layouts.
 #[derive(Clone, Debug)]
-pub struct Known {
+pub struct LayoutSnapshot {
     /// This node, and the layouts that it knows.
     pub peer: Peer,
-    /// Of the newest layout: it takes a while to compute.
+    /// The hash of the newest layout, cached because it is expensive to compute.
     pub hash: LayoutHash,
     /// The newest forced layout.
     pub(crate) decree: Decree,
-    /// Who follows other layouts, under a higher decree, as far as this life has heard.
+    /// The conflict with a higher decree that this process has learned of, if any.
     pub(crate) overruled: Option<Overruled>,
-    /// Who said to be synced.
-    heard: Heard,
-    /// The digests of `heard`, computed on first use.
+    /// The sync announcements of all nodes.
+    announcements: AnnouncementSet,
+    /// The digests of `announcements`, computed on first use.
     digests: Arc<OnceLock<Digests>>,
-    /// Of the layouts that are known, where something is known of that.
+    /// The dates of the layouts, if known.
     dates: BTreeMap<LayoutVersion, Dates>,
-    /// How far the log must be durable before this may be answered from.
+    /// The log position that must be durable before a reply uses this snapshot.
     pub(crate) written_at: Position,
 }
 
-/// See the module.
+/// The durable store of a node's knowledge of layouts.
 pub struct Layouts {
     env: Env,
     rows: Arc<dyn Rows>,
-    now: RwLock<Arc<Known>>,
-    /// One change at a time.
+    now: RwLock<Arc<LayoutSnapshot>>,
+    /// Serialises changes.
     writing: Mutex<()>,
     changes: Signal,
     turns: AtomicUsize,
-    /// Who writes down what it is told, if anybody.
+    /// The trace recorder, if tracing is enabled.
     recorder: OnceLock<Arc<Recorder>>,
 }
 
-impl Known {
-    /// Nothing was heard yet.
+impl LayoutSnapshot {
+    /// A snapshot with the layouts of `peer` and no sync announcements.
     pub fn begin(peer: Peer) -> Self {
-        Known {
+        LayoutSnapshot {
             hash: peer.knowledge.newest().map(Layout::hash).unwrap_or_default(),
             decree: peer.knowledge.decree(),
             overruled: None,
             peer,
-            heard: Heard::default(),
+            announcements: AnnouncementSet::default(),
             digests: Arc::default(),
             dates: BTreeMap::new(),
             written_at: Position::default(),
         }
     }
 
-    /// When a layout came and went, for people.
+    /// When a layout was elected and retired.
     pub fn dates(&self, version: LayoutVersion) -> Dates {
         self.dates.get(&version).copied().unwrap_or_default()
     }
 
     /// The newest layout for which a node is known to be synced.
     pub fn synced(&self, partition: Partition, node: NodeId) -> LayoutVersion {
-        self.heard.synced(partition, node)
+        self.announcements.synced(partition, node)
     }
 
-    /// Everything that was heard of syncs.
-    pub fn heard(&self) -> &Heard {
-        &self.heard
+    /// All known sync announcements.
+    pub fn heard(&self) -> &AnnouncementSet {
+        &self.announcements
     }
 
     /// The digests of all sync announcements.
     pub fn digests(&self) -> &Digests {
         let lines = self.peer.knowledge.newest().map_or(0, |newest| newest.assignment.len());
-        self.digests.get_or_init(|| Digests::of(&self.heard, 2 * lines))
+        self.digests.get_or_init(|| Digests::of(&self.announcements, 2 * lines))
     }
 
     /// The number of peers that a member of the newest layout has in it.
@@ -135,7 +137,7 @@ impl Known {
         newest.map_or(0, |newest| newest.members.len().saturating_sub(1))
     }
 
-    /// The newest layout's number.
+    /// The version of the newest layout.
     pub fn newest(&self) -> LayoutVersion {
         self.peer
             .knowledge
@@ -144,8 +146,7 @@ impl Known {
             .unwrap_or_default()
     }
 
-    /// A layout that was elected is followed, good or bad: that keeps all nodes together. But if its placement is not
-    /// the best there is, it was not planned as this program plans.
+    /// Logs a layout that is not optimal. It is used anyway, because all nodes must follow the elected layout.
     fn check(&self, layout: &Layout) {
         if let Err(violation) = layout.check(self.before(layout)) {
             let version = layout.version.0;
@@ -158,44 +159,49 @@ impl Known {
         }
     }
 
-    /// The layout before this one, if it is known.
+    /// The predecessor of a layout, if it is known.
     pub fn before(&self, layout: &Layout) -> Option<&Layout> {
         let before = layout.version.0.checked_sub(1).map(LayoutVersion)?;
         self.peer.knowledge.layout(before)
     }
 
-    fn take_in(&mut self, told: &Tiding) -> Result<News, LayoutsError> {
+    fn apply_update(&mut self, update: &LayoutUpdate) -> Result<LayoutDelta, LayoutsError> {
         let Peer { me, knowledge } = &mut self.peer;
-        let taken = take_in::<NodeRules>(*me, knowledge, &mut self.heard, told);
-        let news = taken.map_err(|Contradiction(version)| LayoutsError::Conflict(version))?;
-        if !news.heard.is_empty() {
+        let applied = apply_update::<NodeRules>(*me, knowledge, &mut self.announcements, update);
+        let delta = applied.map_err(|Contradiction(version)| LayoutsError::Conflict(version))?;
+        if !delta.heard.is_empty() {
             self.digests = Arc::default();
         }
-        if !news.learned.is_empty() {
+        if !delta.learned.is_empty() {
             self.hash = knowledge.newest().map(Layout::hash).unwrap_or_default();
             self.decree = knowledge.decree();
         }
-        for layout in self.learned(&news) {
+        for layout in self.learned(&delta) {
             self.check(layout);
-            self.note_force(layout);
+            self.log_force(layout);
         }
-        Ok(news)
+        Ok(delta)
     }
 
-    fn learned<'a>(&'a self, news: &'a News) -> impl Iterator<Item = &'a Layout> {
+    fn learned<'a>(&'a self, delta: &'a LayoutDelta) -> impl Iterator<Item = &'a Layout> {
         let knowledge = &self.peer.knowledge;
-        news.learned.iter().filter_map(|version| knowledge.layout(*version))
+        delta.learned.iter().filter_map(|version| knowledge.layout(*version))
     }
 
-    /// How news are written down.
-    fn written(&self, news: &News) -> Batch {
-        let (heard, raised) = (news.heard.iter(), news.raised.iter());
+    /// The batch that persists a change.
+    fn to_batch(&self, delta: &LayoutDelta) -> Batch {
+        let (synced, raised) = (delta.heard.iter(), delta.raised.iter());
         let contents = self
-            .learned(news)
+            .learned(delta)
             .map(|layout| (contents_key(layout.version), encode(layout)));
-        let heard = heard.map(|said| (synced_key(said.partition, said.node), encode(&said.version)));
+        let synced = synced.map(|announced| {
+            (
+                synced_key(announced.partition, announced.node),
+                encode(&announced.version),
+            )
+        });
         let raised = raised.map(|(partition, lo)| (oldest_key(*partition), encode(lo)));
-        let all = contents.chain(heard).chain(raised);
+        let all = contents.chain(synced).chain(raised);
         all.map(|(key, value)| (key, Change::Put(value))).collect()
     }
 
@@ -204,18 +210,18 @@ impl Known {
         batch.push((dates_key(version), Change::Put(encode(&dates))));
     }
 
-    /// What a trace begins with.
+    /// The state with which a trace starts.
     fn all(&self) -> LayoutsKnown {
         LayoutsKnown {
             at: self.written_at.0,
             knowledge: self.peer.knowledge.clone(),
-            heard: self.heard.clone(),
+            heard: self.announcements.clone(),
         }
     }
 }
 
 impl Layouts {
-    /// What the row store knows; at the first start, the layout of `peer`.
+    /// Loads the layouts from the row store. At the first start, stores the layout of `peer`.
     pub fn open(env: Env, rows: Arc<dyn Rows>, peer: Peer) -> Result<Self, LayoutsError> {
         let known = match stored(&*rows, &peer)? {
             Some(known) => known,
@@ -232,28 +238,28 @@ impl Layouts {
         })
     }
 
-    /// From now on what it is told is recorded, after what it knows already.
+    /// Records the current knowledge, and all further updates, in a trace.
     pub fn record_to(self: &Arc<Self>, recorder: &Arc<Recorder>) {
         let _writing = self.lock();
         recorder.record(&Record::Known(self.now().all()));
         let layouts = Arc::downgrade(self);
-        recorder.go_on_with(move || Some(Record::Known(layouts.upgrade()?.settled().all())));
-        // There is one in a life.
+        recorder.set_preamble(move || Some(Record::Known(layouts.upgrade()?.settled().all())));
+        // A process has only one recorder.
         let _ = self.recorder.set(recorder.clone());
     }
 
-    /// What is known now.
-    pub fn now(&self) -> Arc<Known> {
+    /// The current snapshot.
+    pub fn now(&self) -> Arc<LayoutSnapshot> {
         self.now.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// What is known when no change is at work: every change that was recorded before is in it.
-    fn settled(&self) -> Arc<Known> {
+    /// A snapshot taken between changes, so that it includes every change that has been traced.
+    fn settled(&self) -> Arc<LayoutSnapshot> {
         let _writing = self.lock();
         self.now()
     }
 
-    /// The layouts that are known now.
+    /// The currently known layouts.
     pub fn knowledge(&self) -> Knowledge {
         self.now().peer.knowledge.clone()
     }
@@ -263,7 +269,7 @@ impl Layouts {
         self.now().synced(partition, node)
     }
 
-    /// Another number each time.
+    /// A counter that increases with each call, for rotating among peers.
     pub(crate) fn next_turn(&self) -> usize {
         self.turns.fetch_add(1, Ordering::Relaxed)
     }
@@ -273,60 +279,65 @@ impl Layouts {
         self.changes.subscribe()
     }
 
-    /// Takes in layouts that were elected, in order, and when, where that is known. Those that do not follow are left for
-    /// later.
+    /// Adds elected layouts in order, with their dates if known. Layouts whose predecessor is unknown are skipped.
     pub fn learn(
         &self,
         layouts: &[Layout],
         decided_ms: impl Fn(LayoutVersion) -> Option<u64>,
     ) -> Result<(), LayoutsError> {
-        // Nearly every exchange between nodes tells of none, or of none that is new.
-        let is_known = |known: &Known, layout: &Layout| known.peer.knowledge.layout(layout.version) == Some(layout);
+        // Nearly all gossip contains no new layout.
+        let is_known =
+            |known: &LayoutSnapshot, layout: &Layout| known.peer.knowledge.layout(layout.version) == Some(layout);
         let now = self.now();
         if layouts.iter().all(|layout| is_known(&now, layout)) {
             return Ok(());
         }
-        let told = |before: &Known| {
+        let update = |before: &LayoutSnapshot| {
             let others = layouts.iter().filter(|layout| !is_known(before, layout));
-            Tiding::Elected(others.cloned().collect())
+            LayoutUpdate::Elected(others.cloned().collect())
         };
-        self.change(told, decided_ms)
+        self.change(update, decided_ms)
     }
 
-    /// Others follow other layouts, under a higher decree: this node must not go on. Not written down, for the next node
-    /// that it meets tells it again.
-    pub(crate) fn give_way(&self, overruled: Overruled) {
+    /// Stops this node from serving, because peers follow other layouts under a higher decree. This is not persisted,
+    /// because the next contact with a peer reports it again.
+    pub(crate) fn overrule(&self, overruled: Overruled) {
         let _writing = self.lock();
-        let known = Known {
+        let known = LayoutSnapshot {
             overruled: Some(overruled),
-            ..Known::clone(&self.now())
+            ..LayoutSnapshot::clone(&self.now())
         };
         *self.now.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(known);
     }
 
-    /// Raises a partition's oldest layout to that of a view that another node has, or a request that was admitted.
+    /// Raises a partition's oldest active layout to that in the view of a peer or of an admitted request.
     pub fn hear_view(&self, partition: Partition, view: View) -> Result<(), LayoutsError> {
         if self.now().peer.knowledge.view(partition).lo >= view.lo {
             return Ok(());
         }
-        self.change(|_| Tiding::Viewed(partition, view), |_| None)
+        self.change(|_| LayoutUpdate::Viewed(partition, view), |_| None)
     }
 
-    /// Takes in what nodes said of their syncs, this one's own included, and retires what may be retired then.
-    pub fn hear_synced(&self, said: &[Announcement]) -> Result<(), LayoutsError> {
-        // While layouts follow each other, everybody is told of thousands many times a second, and knows nearly all.
+    /// Adds sync announcements, including this node's own, and retires the layouts that they make obsolete.
+    pub fn hear_synced(&self, announced: &[Announcement]) -> Result<(), LayoutsError> {
+        // During transitions, each node receives thousands of mostly known announcements many times per second.
         let now = self.now();
-        if !said.iter().any(|said| now.heard.is_new(&now.peer.knowledge, said)) {
+        if !announced
+            .iter()
+            .any(|announced| now.announcements.is_new(&now.peer.knowledge, announced))
+        {
             return Ok(());
         }
-        let told = |before: &Known| {
-            let is_newer = |said: &&Announcement| said.version > before.synced(said.partition, said.node);
-            Tiding::Synced(said.iter().filter(is_newer).copied().collect())
+        let update = |before: &LayoutSnapshot| {
+            let is_newer =
+                |announced: &&Announcement| announced.version > before.synced(announced.partition, announced.node);
+            LayoutUpdate::Synced(announced.iter().filter(is_newer).copied().collect())
         };
-        self.change(told, |_| None)
+        self.change(update, |_| None)
     }
 
-    /// As an elector of the layout `version`: answers, and says how far the log must be durable first.
+    /// Serves a request in the election of layout `version`. Also returns the log position that must be durable before
+    /// replying.
     pub fn serve_election(
         &self,
         version: LayoutVersion,
@@ -340,7 +351,7 @@ impl Layouts {
         let (position, kept) = match &served.changed {
             Some(changed) => {
                 let batch = vec![(key, Change::Put(encode(changed)))];
-                let position = self.rows.apply_within(batch, Room::Upkeep)?;
+                let position = self.rows.apply_within(batch, SpaceClass::Upkeep)?;
                 (position, Replacement::Replaced(position.0))
             }
             None => (stored.written_at, Replacement::AsItWas),
@@ -352,28 +363,28 @@ impl Layouts {
         Ok((served.reply, position))
     }
 
-    /// Returns when what is known now is on disk.
+    /// Waits until the current knowledge is durable.
     pub async fn durable(&self) -> Result<(), LayoutsError> {
         let position = self.now().written_at;
         Ok(self.rows.durable(position).await?)
     }
 
-    /// Takes in what is told, and makes what is new visible with all that belongs to it. It is recorded before anybody acts
-    /// on it; where nothing is new, nothing is.
+    /// Applies an update and publishes its effects atomically. It is traced before it becomes visible, unless it
+    /// changes nothing.
     fn change(
         &self,
-        told: impl FnOnce(&Known) -> Tiding,
+        update: impl FnOnce(&LayoutSnapshot) -> LayoutUpdate,
         decided_ms: impl Fn(LayoutVersion) -> Option<u64>,
     ) -> Result<(), LayoutsError> {
         let _writing = self.lock();
         let before = self.now();
-        let (told, mut known) = (told(&before), Known::clone(&before));
-        let news = known.take_in(&told)?;
-        if news.is_none() {
+        let (update, mut known) = (update(&before), LayoutSnapshot::clone(&before));
+        let delta = known.apply_update(&update)?;
+        if delta.is_none() {
             return Ok(());
         }
-        let mut batch = known.written(&news);
-        for version in &news.learned {
+        let mut batch = known.to_batch(&delta);
+        for version in &delta.learned {
             let (decided_ms, retired_ms) = (decided_ms(*version), None);
             let dates = Dates { decided_ms, retired_ms };
             known.date(*version, dates, &mut batch);
@@ -382,10 +393,14 @@ impl Layouts {
         for (version, dates) in retired(&known.peer, &known.dates, now_ms) {
             known.date(version, dates, &mut batch);
         }
-        known.written_at = self.rows.apply_within(batch, Room::Upkeep)?;
+        known.written_at = self.rows.apply_within(batch, SpaceClass::Upkeep)?;
         if let Some(recorder) = self.recorder.get() {
             let written_at = known.written_at.0;
-            recorder.record(&Record::Layouts(LayoutsStep { told, news, written_at }));
+            recorder.record(&Record::Layouts(LayoutsStep {
+                told: update,
+                news: delta,
+                written_at,
+            }));
         }
         *self.now.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(known);
         self.changes.changed();
@@ -393,13 +408,13 @@ impl Layouts {
     }
 
     fn lock(&self) -> MutexGuard<'_, ()> {
-        // It guards no data of its own.
+        // The mutex guards no data.
         self.writing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// What the row store holds of layouts; nothing at the first start.
-fn stored(rows: &dyn Rows, configured: &Peer) -> Result<Option<Known>, LayoutsError> {
+/// Loads the layouts from the row store. Returns `None` at the first start.
+fn stored(rows: &dyn Rows, configured: &Peer) -> Result<Option<LayoutSnapshot>, LayoutsError> {
     let (me, mut knowledge) = (configured.me, None::<Knowledge>);
     for (key, content) in table(rows, CONTENTS)? {
         // The first layout also follows from the configuration.
@@ -423,14 +438,14 @@ fn stored(rows: &dyn Rows, configured: &Peer) -> Result<Option<Known>, LayoutsEr
     for (key, lo) in table(rows, OLDEST)? {
         if let Some(partition) = number_at(&key, OLDEST.len()) {
             let (lo, hi) = (decode(&lo)?, LayoutVersion::default());
-            knowledge.hear(Partition(partition), View { lo, hi });
+            knowledge.adopt_view(Partition(partition), View { lo, hi });
         }
     }
-    let mut heard = Vec::new();
+    let mut stored_announcements = Vec::new();
     for (key, version) in table(rows, SYNCED)? {
         let node = key.get(SYNCED.len() + 2..).and_then(|node| node.try_into().ok());
         if let (Some(partition), Some(node)) = (number_at(&key, SYNCED.len()), node) {
-            heard.push(Announcement {
+            stored_announcements.push(Announcement {
                 node: NodeId(u64::from_be_bytes(node)),
                 partition: Partition(partition),
                 version: decode(&version)?,
@@ -444,22 +459,22 @@ fn stored(rows: &dyn Rows, configured: &Peer) -> Result<Option<Known>, LayoutsEr
             dates.insert(LayoutVersion(u64::from_be_bytes(version)), decode(&date)?);
         }
     }
-    Ok(Some(Known {
-        heard: heard.into_iter().collect(),
+    Ok(Some(LayoutSnapshot {
+        announcements: stored_announcements.into_iter().collect(),
         dates,
-        ..Known::begin(Peer { me, knowledge })
+        ..LayoutSnapshot::begin(Peer { me, knowledge })
     }))
 }
 
-fn begin(rows: &dyn Rows, peer: Peer) -> Result<Known, LayoutsError> {
+fn begin(rows: &dyn Rows, peer: Peer) -> Result<LayoutSnapshot, LayoutsError> {
     let contents = peer.knowledge.since(LayoutVersion::default());
     let batch: Batch = contents
         .map(|layout| (contents_key(layout.version), Change::Put(encode(layout))))
         .collect();
-    let written_at = rows.apply_within(batch, Room::Upkeep)?;
-    Ok(Known {
+    let written_at = rows.apply_within(batch, SpaceClass::Upkeep)?;
+    Ok(LayoutSnapshot {
         written_at,
-        ..Known::begin(peer)
+        ..LayoutSnapshot::begin(peer)
     })
 }
 
@@ -468,33 +483,11 @@ fn table(rows: &dyn Rows, prefix: &[u8]) -> Result<Vec<(Bytes, Bytes)>, RowsErro
     Ok(rows.scan(prefix, &end, usize::MAX)?.value)
 }
 
-/// Whether a row is one that a node writes which knows no other layout than `first`, and has voted for none.
+/// Whether a node writes this key while it knows only the layout `first` and has voted in no election.
 pub(crate) fn is_of_first(key: &[u8], first: LayoutVersion) -> bool {
     *key == contents_key(first) || *key == dates_key(first) || key.starts_with(SYNCED) || key.starts_with(OLDEST)
 }
 
 fn number_at(key: &[u8], at: usize) -> Option<u16> {
     Some(u16::from_be_bytes(key.get(at..at + 2)?.try_into().ok()?))
-}
-
-fn contents_key(version: LayoutVersion) -> Bytes {
-    [CONTENTS, &version.0.to_be_bytes()].concat().into()
-}
-
-fn oldest_key(partition: Partition) -> Bytes {
-    [OLDEST, &partition.0.to_be_bytes()].concat().into()
-}
-
-fn synced_key(partition: Partition, node: NodeId) -> Bytes {
-    [SYNCED, &partition.0.to_be_bytes(), &node.0.to_be_bytes()]
-        .concat()
-        .into()
-}
-
-fn dates_key(version: LayoutVersion) -> Bytes {
-    [DATES, &version.0.to_be_bytes()].concat().into()
-}
-
-fn election_key(version: LayoutVersion) -> Bytes {
-    [ELECTIONS, &version.0.to_be_bytes()].concat().into()
 }

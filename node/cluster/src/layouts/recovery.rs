@@ -10,7 +10,7 @@ use trellis_env::tags::layout_record;
 use trellis_env::tags::table::LAYOUTS;
 use trellis_spec::layout::{Decree, LayoutVersion, Partition};
 use trellis_spec::recovery::{Recovery, damaged_partitions, last_force, last_metadata_loss};
-use trellis_storage::{Change, Room};
+use trellis_storage::{Change, SpaceClass};
 
 use super::Layouts;
 use super::losses::LossRecords;
@@ -95,7 +95,8 @@ impl RecoveryState {
         self.metadata_lost() > self.now().reconciled
     }
 
-    /// Whether a fact from a bucket's row may still be used that was cached when [`Self::metadata_lost`] returned `cached`.
+    /// Whether a fact from a bucket's row may still be used that was cached when [`Self::metadata_lost`] returned
+    /// `cached`.
     pub fn trusts_cache(&self, cached: LayoutVersion) -> bool {
         let recovery = Recovery {
             forced: self.metadata_lost(),
@@ -160,7 +161,7 @@ impl RecoveryState {
     /// A failure is tolerated, because a full disk needs the garbage collection that the record allows.
     fn store(&self, state: MutexGuard<'_, State>) {
         let batch = vec![(Bytes::from_static(KEY), Change::Put(encode(&state.record)))];
-        if let Err(error) = self.layouts.rows.apply_within(batch, Room::Upkeep) {
+        if let Err(error) = self.layouts.rows.apply_within(batch, SpaceClass::Upkeep) {
             tracing::warn!(%error, "cannot record the progress of the reconciliation; it is repeated after a restart");
         }
         drop(state);

@@ -6,23 +6,23 @@ use std::sync::Arc;
 use trellis_link::PeerId;
 use trellis_spec::layout::{Layout, LayoutVersion};
 
-use super::standing::Standing;
-use crate::layouts::{Known, Layouts};
+use super::trust::PeerTrust;
+use crate::layouts::{LayoutSnapshot, Layouts};
 
-/// Keeps the standing up to date on whom it depends.
-pub async fn depend_on_active_layouts(standing: Arc<Standing>, layouts: Arc<Layouts>, me: PeerId) {
+/// Updates the peers that must accept this node whenever the active layouts change.
+pub async fn depend_on_active_layouts(trust: Arc<PeerTrust>, layouts: Arc<Layouts>, me: PeerId) {
     let (mut changes, mut before) = (layouts.changes(), Vec::new());
     loop {
         let sets = others_of_active_layouts(&layouts.now(), me);
         if sets != before {
-            standing.depend_on(sets.clone());
+            trust.depend_on(sets.clone());
             before = sets;
         }
         changes.changed().await;
     }
 }
 
-/// Does a layout name the node that is newest, or still active for some partition?
+/// A predicate for whether a peer is a member of the newest layout or of one that is still active.
 pub fn needed_by_layouts(layouts: Arc<Layouts>) -> impl Fn(PeerId) -> bool {
     move |peer| {
         let known = layouts.now();
@@ -31,8 +31,8 @@ pub fn needed_by_layouts(layouts: Arc<Layouts>) -> impl Fn(PeerId) -> bool {
     }
 }
 
-/// The storage nodes, but for `me`, of each layout that is active for some partition.
-fn others_of_active_layouts(known: &Known, me: PeerId) -> Vec<Vec<PeerId>> {
+/// The storage nodes of each active layout, except `me` and those declared lost.
+fn others_of_active_layouts(known: &LayoutSnapshot, me: PeerId) -> Vec<Vec<PeerId>> {
     let others = active_layouts(known).map(|layout| {
         let storage = layout.members.iter().filter(|member| member.role.stores());
         let lost = known.peer.knowledge.lost();
@@ -45,8 +45,8 @@ fn others_of_active_layouts(known: &Known, me: PeerId) -> Vec<Vec<PeerId>> {
     others.collect()
 }
 
-/// The layouts that some partition needs.
-fn active_layouts(known: &Known) -> impl Iterator<Item = &Layout> {
+/// The layouts that are active for some partition.
+fn active_layouts(known: &LayoutSnapshot) -> impl Iterator<Item = &Layout> {
     let knowledge = &known.peer.knowledge;
     let partitions = knowledge.newest().into_iter().flat_map(Layout::partitions);
     let active = partitions.flat_map(|partition| {

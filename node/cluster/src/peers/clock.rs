@@ -10,7 +10,7 @@ use trellis_env::seeded::NodeRules;
 use trellis_env::tags::table;
 use trellis_link::PeerId;
 use trellis_spec::date::{Calendar, Dates, Now, Reading, Record, Trust};
-use trellis_storage::{Change, Room, Rows, RowsError};
+use trellis_storage::{Change, Rows, RowsError, SpaceClass};
 
 use crate::changes::Signal;
 use crate::wire::{decode, encode};
@@ -104,8 +104,8 @@ impl CheckedClock {
         }
     }
 
-    /// Waits for the peers to confirm or contradict the clock, which takes a moment after a start or a jump. If the clock jumps
-    /// meanwhile, the result is `Disputed`, because the caller may already have used it.
+    /// Waits for the peers to confirm or contradict the clock, which takes a moment after a start or a jump. If the
+    /// clock jumps meanwhile, the result is `Disputed`, because the caller may already have used it.
     pub(crate) async fn await_trust(&self, timeout: Duration) -> Trust {
         let state = || self.with(|calendar, now| (calendar.dates::<NodeRules>(now).trust, calendar.jumped_us()));
         let (_, jumped_us) = state();
@@ -158,7 +158,7 @@ fn load(rows: &dyn Rows) -> Option<Record> {
 
 async fn store(rows: &dyn Rows, record: &Record) -> Result<(), RowsError> {
     let batch = vec![(Bytes::from_static(RECORD_KEY), Change::Put(encode(record)))];
-    let position = rows.apply_within(batch, Room::Upkeep)?;
+    let position = rows.apply_within(batch, SpaceClass::Upkeep)?;
     rows.durable(position).await
 }
 

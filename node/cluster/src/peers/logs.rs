@@ -1,5 +1,7 @@
-//! What a node remembers of how far its peers' logs were, so that it can tell an older copy of a disk; and that a copy of its
-//! own runs elsewhere, if it was told.
+//! The persistent record of the commit positions of this node's peers, which detects a peer with an older copy of its
+//! disk.
+//!
+//! It also records whether a copy of this node's own data directory is known to be running elsewhere.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -14,46 +16,46 @@ use trellis_spec::incarnation::{Position, remember};
 
 use super::history::{self, StoredHistory};
 
-/// Peers that are remembered, but for those that layouts need.
+/// The maximum number of recorded peers, not counting members of active layouts.
 pub const PEERS_MAX: usize = 4_096;
 
-/// A node says in which life it is, and how far.
+/// The periodic message in which a node reports its incarnation and commit position.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Greeting {
-    /// Drawn at every start.
+    /// The incarnation, which is different for every start.
     pub life: u64,
-    /// Where the log ended when this life began.
+    /// The last commit in the log when this incarnation started.
     pub opened_at: u64,
-    /// How far it is on disk now.
+    /// The last durable commit.
     pub commits: u64,
 }
 
-/// What this node remembers of its peers, in a file so that it is not forgotten.
+/// The latest commit positions that this node's peers have reported. They are persisted in a file.
 #[derive(Debug, Clone, Default)]
 pub struct PeerLogs {
     pub peers: BTreeMap<PeerId, Position>,
-    /// Those that active layouts name: they are never forgotten.
-    needed: BTreeSet<PeerId>,
-    file: Option<PathBuf>,
-    changed: bool,
-    /// Another process with this node's key told of this commit, which this node's own log had not reached.
-    copy: Option<u64>,
-    copy_changed: bool,
+    /// The members of active layouts, which are never evicted.
+    pub needed: BTreeSet<PeerId>,
+    pub file: Option<PathBuf>,
+    pub changed: bool,
+    /// The commit that another process with this node's key reported, and that this node's log had not reached.
+    pub copy: Option<u64>,
+    pub copy_changed: bool,
     /// The starts of this node, against which it checks the positions that its peers remember.
     pub history: StoredHistory,
 }
 
-/// Beside the file: of which commit a copy of the data folder told.
+/// The file that records the commit which a copy of the data directory reported. It is next to the file of positions.
 const COPY_FILE: &str = "copy-elsewhere";
 
 impl PeerLogs {
-    /// From now on active layouts name these.
+    /// Sets the members of the active layouts.
     pub fn need(&mut self, needed: BTreeSet<PeerId>) {
         self.needed = needed;
     }
 
-    /// Who is in no active layout has promised nothing that is still counted on: it may be forgotten for another.
-    fn make_room(&mut self) {
+    /// Evicts peers to make space for a new one. Only the promises of members of active layouts still matter.
+    fn evict(&mut self) {
         let peers = self.peers.keys().copied();
         let others: Vec<PeerId> = peers.filter(|peer| !self.needed.contains(peer)).collect();
         for peer in others.iter().take(others.len().saturating_sub(PEERS_MAX - 1)) {
@@ -65,7 +67,7 @@ impl PeerLogs {
         self.file.is_some()
     }
 
-    /// What the file says; nothing if there is none yet.
+    /// Loads the positions from a file. They are empty if it does not exist yet.
     pub fn load(file: PathBuf) -> Result<Self, SecretFileError> {
         let text = match std::fs::read_to_string(&file) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
@@ -74,7 +76,7 @@ impl PeerLogs {
         let copy_file = file.with_file_name(COPY_FILE);
         let copy = match std::fs::read_to_string(&copy_file) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
-            // No matter what is in it, somebody was told.
+            // The existence of the file proves the duplicate, whatever its content.
             read => Some(
                 read.map_err(secret_file::failed(&copy_file))?
                     .trim()
@@ -100,27 +102,27 @@ impl PeerLogs {
         })
     }
 
-    /// Another process runs with a copy of this node's folder, and was at this commit.
-    pub fn note_copy(&mut self, commit: u64) {
+    /// Records that another process runs with a copy of this node's data directory, and has reported this commit.
+    pub fn record_duplicate(&mut self, commit: u64) {
         if self.copy < Some(commit) {
             (self.copy, self.copy_changed) = (Some(commit), true);
         }
     }
 
-    /// Of which commit that one told, if there is one. The file is in the folder that was copied, and in no copy of before: a
-    /// folder that is put back whole does not have it.
+    /// The commit that a duplicate of this node has reported, if any. Earlier copies of the directory do not contain
+    /// the record, so replacing the entire directory removes it.
     pub fn copy(&self) -> Option<u64> {
         self.copy
     }
 
-    /// The same of a copy elsewhere.
+    /// The path and content of the record of a duplicate, if it has changed.
     pub fn take_unsaved_copy(&mut self) -> Option<(PathBuf, String)> {
         let (file, commit) = (self.file.as_ref()?, self.copy.filter(|_| self.copy_changed)?);
         self.copy_changed = false;
         Some((file.with_file_name(COPY_FILE), format!("{commit}\n")))
     }
 
-    /// What is to be written and where, if anything changed.
+    /// The path and content of the file of positions, if it has changed.
     pub fn take_unsaved(&mut self) -> Option<(PathBuf, String)> {
         let file = self.file.clone().filter(|_| self.changed)?;
         self.changed = false;
@@ -133,22 +135,22 @@ impl PeerLogs {
         self.peers.get(&peer).copied()
     }
 
-    /// Judges a greeting; returns what the sender is missing, or remembers how far it is.
-    pub fn judge(&mut self, from: PeerId, greeting: &Greeting) -> Option<u64> {
+    /// Checks a greeting. Returns the commit that the sender is missing, or else records its position.
+    pub fn check_greeting(&mut self, from: PeerId, greeting: &Greeting) -> Option<u64> {
         let reported = Position {
             incarnation: greeting.life,
             commits: greeting.commits,
         };
         let held = self.position_of(from);
-        let heard = match remember(held, reported, greeting.opened_at) {
-            Ok(heard) => heard,
+        let position = match remember(held, reported, greeting.opened_at) {
+            Ok(position) => position,
             Err(missing) => return Some(missing),
         };
         if held.is_none() {
-            self.make_room();
+            self.evict();
         }
-        if held != Some(heard) {
-            self.peers.insert(from, heard);
+        if held != Some(position) {
+            self.peers.insert(from, position);
             self.changed = true;
         }
         None
@@ -166,8 +168,8 @@ pub fn parse_line(line: &str) -> Option<(PeerId, Position)> {
         .then_some((peer, Position { incarnation, commits }))
 }
 
-/// Writes down what changed, as long as somebody remembers.
-pub(crate) async fn keep(logs: Weak<Mutex<PeerLogs>>, env: Env, every: Duration) {
+/// Periodically persists changes, until the record is dropped.
+pub(crate) async fn persist_periodically(logs: Weak<Mutex<PeerLogs>>, env: Env, every: Duration) {
     while let Some(logs) = logs.upgrade() {
         let to_save = locked(&logs).take_unsaved();
         if let Some((file, text)) = to_save {
@@ -184,8 +186,8 @@ pub(crate) async fn keep(logs: Weak<Mutex<PeerLogs>>, env: Env, every: Duration)
     }
 }
 
-/// Writes down at once that a copy runs elsewhere: this process will be stopped soon.
-pub(super) async fn keep_copy(logs: Arc<Mutex<PeerLogs>>) {
+/// Persists the record of a duplicate immediately, because this process will soon be stopped.
+pub(super) async fn persist_duplicate(logs: Arc<Mutex<PeerLogs>>) {
     let to_save = locked(&logs).take_unsaved_copy();
     if let Some((file, text)) = to_save {
         let write = move || secret_file::write_public(&file, &text);

@@ -1,19 +1,19 @@
-//! Why a node no longer serves: its data directory is an older copy, a copy of it runs elsewhere, or it has taken the address of
-//! another cluster's node.
+//! Why a node no longer serves: its data directory is an older copy, a copy of it runs elsewhere, or it has taken the
+//! address of another cluster's node.
 //!
-//! If a peer rejects an incarnation that it had accepted, another process has since reported to that peer with the same key. The
-//! same is certain if the position that the peer remembers keeps growing while this node is rejected. Otherwise the directory is
-//! an older copy.
+//! If a peer rejects an incarnation that it had accepted, another process has since reported to that peer with the same
+//! key. The same is certain if the position that the peer remembers keeps growing while this node is rejected.
+//! Otherwise the directory is an older copy.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use trellis_link::PeerId;
 
-/// See the module.
+/// The reason why this node must not serve, if there is one.
 #[derive(Debug, Default)]
 pub struct Refusal {
-    /// How far each peer remembers a log of this node that is not this one.
+    /// The commit position that each rejecting peer has recorded for this node.
     remembered: BTreeMap<PeerId, u64>,
     why: Option<Reason>,
 }
@@ -64,7 +64,7 @@ impl Refusal {
         }
     }
 
-    /// Of a node that found out in an earlier life that a copy of its folder runs elsewhere, which told of this commit.
+    /// The refusal of a node whose earlier incarnation found that a duplicate had reported this commit.
     pub(super) fn known(commit: u64) -> Self {
         let text = format!(
             "duplicate node: before this start, another process ran with a copy of this node's data directory and \
@@ -86,7 +86,7 @@ impl Refusal {
         self.why.as_ref().map(|why| why.cause)
     }
 
-    /// The reason in one text, if any peer refuses the node.
+    /// The explanation for the operator, if the node must not serve.
     pub fn why(&self) -> Option<Arc<str>> {
         self.why.as_ref().map(|why| why.text.clone())
     }
@@ -100,11 +100,11 @@ impl Refusal {
         self.cause() == Some(Cause::Duplicate)
     }
 
-    /// A peer remembers commit `missing` of this node, whose log ended at `opened_at` when this life began. Returns what is to
-    /// be said, if that is news.
-    pub fn note(&mut self, peer: PeerId, missing: u64, opened_at: u64, was_welcome: bool) -> Option<Arc<str>> {
+    /// Records that a peer has seen the commit `missing` from this node, whose log ended at `opened_at` when it
+    /// started. Returns the explanation if it has changed.
+    pub fn note(&mut self, peer: PeerId, missing: u64, opened_at: u64, was_accepted: bool) -> Option<Arc<str>> {
         let before = self.remembered.insert(peer, missing);
-        let is_copied = was_welcome || before.is_some_and(|before| before < missing);
+        let is_copied = was_accepted || before.is_some_and(|before| before < missing);
         if self.is_copied() || (self.is_some() && !is_copied) {
             return None;
         }
@@ -121,7 +121,7 @@ impl Refusal {
     }
 }
 
-/// What to do about two of one node.
+/// The instructions for a duplicate node.
 const COPIED: &str = "This process does not know what the other one promised, so it must not serve again. Stop it, \
                       and keep its data directory until you have verified that no data is missing. If the other \
                       process is the one that should not be running, stop it too. Neither can then be used again, so \
@@ -135,7 +135,7 @@ fn copied(peer: PeerId, missing: u64, opened_at: u64) -> String {
     )
 }
 
-/// What to do about an older copy.
+/// The instructions for an older copy.
 const OUTDATED: &str = "It may have lost acknowledged writes, so this node must not serve again, and a restart does not \
                         change that. Stop it, keep the directory, and check whether the node is still running where \
                         the copy was taken. If so, keep using that instance. If not, continue with the other nodes: \

@@ -3,59 +3,59 @@
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use trellis_spec::block::Held;
+use trellis_spec::block::ReferenceState;
 use trellis_spec::layout::Partition;
-use trellis_spec::peer::Answer;
+use trellis_spec::peer::CallReply;
 use trellis_spec::row::{BlockName, BlockReference};
 use trellis_storage::{Block, BlocksError, Position, StorageFault};
 
-use super::fencing::{Refused, RequestContext};
-use super::{Answered, Replica};
+use super::fencing::{ReplicaError, RequestContext};
+use super::{Replica, ReplyWithBody};
 
 impl Replica {
-    /// The view is compared once more at the end: a new owner that pulled the references meanwhile may have missed this
-    /// one, and then nobody may count on it.
-    pub(super) async fn keep_block(
+    /// Stores a reference, and the block if one is given. The view is checked again afterwards: a new owner that pulled
+    /// the references meanwhile may have missed this one, so it must not be acknowledged.
+    pub(super) async fn store_block(
         &self,
         at: RequestContext,
         reference: BlockReference,
         block: Option<Block>,
-    ) -> Result<Answer, Refused> {
+    ) -> Result<CallReply, ReplicaError> {
         self.enter(at)?;
-        let kept = self.keeper.keep(at.partition, reference, block).await?;
+        let reply = self.block_store.keep(at.partition, reference, block).await?;
         self.enter(at)?;
         self.durable(Position::default()).await?;
-        Ok(kept)
+        Ok(reply)
     }
 
-    pub(super) fn tell_block(
+    pub(super) fn block_reply(
         &self,
         partition: Partition,
         name: BlockName,
         found: Result<Option<Bytes>, BlocksError>,
-    ) -> Answered {
+    ) -> ReplyWithBody {
         match found {
-            Ok(Some(data)) => return (Answer::Block, data),
+            Ok(Some(data)) => return (CallReply::Block, data),
             Ok(None) => {
-                // Where it is referred to, somebody took it away, unless it was never here.
-                let held = self.keeper.references().held(partition, name);
-                if held.is_ok_and(|held| held.value == Held::Referenced) && self.keeper.doubt(name) {
-                    self.repairs.doubt(&[partition]);
+                // A referenced block that is absent was either removed from the disk or never arrived.
+                let held = self.block_store.references().held(partition, name);
+                if held.is_ok_and(|held| held.value == ReferenceState::Referenced) && self.block_store.suspect(name) {
+                    self.repairs.report_loss(&[partition]);
                 }
             }
             Err(error @ BlocksError::Damaged { .. }) => {
                 tracing::error!(%error, "cannot read a local block; other replicas will serve it");
                 self.repairs.damaged.fetch_add(1, Ordering::Relaxed);
-                self.repairs.doubt(&[partition]);
+                self.repairs.report_loss(&[partition]);
             }
-            // It may be here for all that.
+            // The block may exist despite the error.
             Err(error) => {
                 tracing::error!(%error, "cannot read a local block; other replicas will serve it");
-                self.keeper.doubt(name);
+                self.block_store.suspect(name);
                 self.repairs.repair_now([partition]);
-                return (Answer::Failed, StorageFault::encode(error.fault()));
+                return (CallReply::Failed, StorageFault::encode(error.fault()));
             }
         }
-        (Answer::NoBlock, Bytes::new())
+        (CallReply::NoBlock, Bytes::new())
     }
 }

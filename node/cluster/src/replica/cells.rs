@@ -1,14 +1,15 @@
-//! Rows of the protocols in the row store.
+//! Stores the registers of the protocols in the row store.
 //!
-//! A row's head and its inline body lie under separate keys of one batch, so that a scan or a read of heads never
-//! touches bodies. Physical keys begin with the partition and with the layout at which this node entered it: a *partition epoch*.
-//! So a node that left a partition and comes back sees none of its old rows, from the very moment in which it learns the
-//! layout that brings it back.
+//! A row's *head* (everything but its inline body) and its body are written in one batch under separate keys, so that
+//! scans and reads of heads never touch bodies. Physical keys start with the *partition epoch*: the partition, and the
+//! layout in which this node became its replica. A node that rejoins a partition therefore sees none of its old rows,
+//! from the moment it learns the new layout.
 //!
-//! The floor of a partition lies on the epoch of its rows. A tombstone goes, and the floor rises, in one batch. So a reader
-//! that finds no row and looks at the floor *afterwards* sees one that stands for every tombstone that it did not see.
+//! The purge watermark (`floor`) is stored under the same epoch, and is raised in the batch that purges a tombstone. A
+//! reader that finds no row, and reads the watermark *afterwards*, therefore sees one that covers every tombstone it
+//! missed.
 //!
-//! Anybody may read. Who changes rows has the lock of their partition ([`Writer`]).
+//! Reads need no lock. Changes hold the lock of their partition (see [`Cells::lock`]).
 
 use std::sync::Arc;
 
@@ -22,26 +23,26 @@ use trellis_storage::{Position, Rows, Versioned};
 
 use super::items::tables::ITEM_TABLES;
 use super::summary::Listable;
-use super::writer::{Trees, Writer};
-use crate::common::kept::{PartitionLocks, Shared};
+use super::writer::{PartitionState, Writer};
 use crate::common::keyspace::{CellsError, PREFIX_BYTES, PartitionEpoch, end_of, epoch_of, physical};
+use crate::common::running_total::{PartitionLocks, SharedGuard};
 use crate::wire::decode;
 
 /// The rows of the node's partitions.
 pub struct Cells {
     pub rows: Arc<dyn Rows>,
-    /// Those in which tombstones are compared.
+    /// The time periods by which tombstones are grouped in digests.
     pub periods: Periods,
-    /// Whether the row store knows what buckets hold.
-    pub(super) has_tallies: bool,
-    /// The locks of all partitions, and what is kept up to date under them.
-    partitions: PartitionLocks<Trees>,
+    /// Whether the usage counters in the row store are valid.
+    pub(super) has_counters: bool,
+    /// The locks of all partitions, and the in-memory state that they protect.
+    partitions: PartitionLocks<PartitionState>,
 }
 
 /// The rows of a range.
 pub struct Range<V = Row> {
     pub cells: Vec<(RowKey, Cell<V>)>,
-    /// The first key that was not looked at, if the range goes on.
+    /// The first key that was not examined; `None` at the end of the range.
     pub bound: Option<RowKey>,
 }
 
@@ -50,33 +51,33 @@ impl Cells {
         Cells {
             rows,
             periods,
-            has_tallies: true,
+            has_counters: true,
             partitions: PartitionLocks::new(),
         }
     }
 
-    /// The same, if the row store knows what buckets hold or else must be told.
-    pub(super) fn with_tallies(self, has_tallies: bool) -> Self {
-        Cells { has_tallies, ..self }
+    /// Sets whether the stored usage counters are valid. If they are not, the rows must be counted again.
+    pub(super) fn with_counters(self, has_counters: bool) -> Self {
+        Cells { has_counters, ..self }
     }
 
-    /// Rows of one partition are changed one request at a time, so that an object's row and the gate it must pass are seen
-    /// together.
+    /// Locks a partition for writing. Changes are serialised, so that a row and its gate are read consistently.
     pub fn lock(&self, partition: Partition) -> Writer<'_> {
         Writer::new(self, self.partitions.lock(partition))
     }
 
-    /// Readers see row and gate together too, and do not wait for each other's disk.
-    pub(super) fn share(&self, partition: Partition) -> Shared<'_, Trees> {
+    /// Locks a partition for reading. Readers also see a row and its gate consistently, but do not wait for each
+    /// other's I/O.
+    pub(super) fn share(&self, partition: Partition) -> SharedGuard<'_, PartitionState> {
         self.partitions.share(partition)
     }
 
-    /// Can rows be had at all?
+    /// Fails if the row store is unusable.
     pub fn check(&self) -> Result<(), CellsError> {
         Ok(self.rows.check()?)
     }
 
-    /// The row, with its inline body if that is asked for.
+    /// Reads a row, with its inline body if `fetch` requests it.
     pub fn load(&self, epoch: PartitionEpoch, key: &[u8], fetch: Fetch) -> Result<Versioned<Cell<Row>>, CellsError> {
         let found = self.rows.get(&physical(HEADS, epoch, key))?;
         let written_at = found.written_at;
@@ -87,7 +88,7 @@ impl Cells {
             });
         };
         let mut cell: Cell<Row> = decode(&head)?;
-        if fetch == Fetch::Full && inline_is_apart(&cell) {
+        if fetch == Fetch::Full && has_separate_body(&cell) {
             let body = self.rows.get(&physical(INLINE_BODIES, epoch, key))?.value;
             let body = body.ok_or(CellsError::NoBody)?;
             if let Some(row) = live_mut(&mut cell) {
@@ -100,7 +101,7 @@ impl Cells {
         })
     }
 
-    /// The floor of the epoch; nothing: it was never raised.
+    /// The purge watermark of the epoch; `None` if it was never raised.
     pub fn floor(&self, epoch: PartitionEpoch) -> Result<Versioned<Option<Stamp>>, CellsError> {
         let found = self.rows.get(&physical(FLOORS, epoch, &[]))?;
         Ok(Versioned {
@@ -109,8 +110,8 @@ impl Cells {
         })
     }
 
-    /// Heads of at most `limit` rows of a range and about `max_bytes` bytes, from one snapshot; one row at least. Nothing
-    /// for `to` is the end of the epoch.
+    /// Reads the heads of a range from one snapshot: at most `limit` rows and about `max_bytes` bytes, but at least one
+    /// row. If `to` is `None`, the range extends to the end of the epoch.
     pub fn scan(
         &self,
         epoch: PartitionEpoch,
@@ -122,7 +123,7 @@ impl Cells {
         self.scan_as(epoch, from, to, limit, max_bytes)
     }
 
-    /// The same without the corrupt rows, for background work that treats each row separately.
+    /// Like [`Self::scan`], but skips corrupt rows. For background work that treats each row separately.
     pub(crate) fn scan_intact(
         &self,
         epoch: PartitionEpoch,
@@ -147,8 +148,8 @@ impl Cells {
         Ok(Range { cells, bound })
     }
 
-    /// The same as a listing wants them. Where rows are passed over that do not count, those behind them may be of a later
-    /// snapshot.
+    /// Like [`Self::scan`], in the form that a listing needs. Rows that follow uncounted rows, such as tombstones, may
+    /// be from a later snapshot.
     pub(super) fn scan_as<V: Listable>(
         &self,
         epoch: PartitionEpoch,
@@ -201,7 +202,7 @@ impl Cells {
         Ok(keys.iter().map(|key| key[PREFIX_BYTES..].to_vec()).collect())
     }
 
-    /// The first epoch at or after `from` on which there is anything.
+    /// The first epoch at or after `from` that has any data.
     pub fn next_epoch(&self, from: PartitionEpoch) -> Result<Option<PartitionEpoch>, CellsError> {
         let mut next = None;
         for table in [HEADS, FLOORS].into_iter().chain(ITEM_TABLES) {
@@ -212,7 +213,8 @@ impl Cells {
         Ok(next)
     }
 
-    /// Returns when a change would not have to wait for memory, which it would do with a thread and a lock in its hands.
+    /// Waits until the row store has memory for a change. Otherwise the change would block a thread while holding a
+    /// lock.
     pub async fn ready(&self) -> Result<(), CellsError> {
         Ok(self.rows.ready().await?)
     }
@@ -230,8 +232,8 @@ pub(crate) fn live_mut(cell: &mut Cell<Row>) -> Option<&mut Row> {
     }
 }
 
-/// Does the row have an inline body that lies under its own key?
-pub(super) fn inline_is_apart(cell: &Cell<Row>) -> bool {
+/// Whether the row has an inline body that is stored under a separate key.
+pub(super) fn has_separate_body(cell: &Cell<Row>) -> bool {
     cell.accepted
         .as_ref()
         .is_some_and(|accepted| !accepted.content.is_whole())

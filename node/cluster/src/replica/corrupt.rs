@@ -17,10 +17,10 @@ use trellis_spec::register::corrupt::{promises_without_body, raised_ceiling, res
 use trellis_spec::register::{Accepted, Cell, Fetch, Request};
 use trellis_spec::row::{Blob, BlockName, Row, RowKey};
 use trellis_spec::stamp::Stamp;
-use trellis_storage::{Batch, Change, Room, RowsError, Versioned, corrupt_key};
+use trellis_storage::{Batch, Change, RowsError, SpaceClass, Versioned, corrupt_key};
 
 use super::Replica;
-use super::cells::{inline_is_apart, live_mut};
+use super::cells::{has_separate_body, live_mut};
 use super::versions::corrupt::row_with_copy;
 use super::writer::Writer;
 use crate::common::keyspace::{CellsError, PREFIX_BYTES, PartitionEpoch, epoch_of, physical};
@@ -72,16 +72,17 @@ fn ceiling_key(partition: Partition) -> Bytes {
 
 impl Writer<'_> {
     fn ceiling(&mut self, partition: Partition) -> Result<Stamp, CellsError> {
-        if let Some(ceiling) = self.trees.ceilings.current.get(&partition) {
+        if let Some(ceiling) = self.state.ceilings.current.get(&partition) {
             return Ok(*ceiling);
         }
         let stored = self.cells.rows.get(&ceiling_key(partition))?.value;
         let ceiling = stored.as_deref().map(decode).transpose()?.unwrap_or_default();
-        self.trees.ceilings.current.insert(partition, ceiling);
+        self.state.ceilings.current.insert(partition, ceiling);
         Ok(ceiling)
     }
 
-    /// Adds a higher ceiling to the batch that stores `row`, if the row needs one. Returns it for [`Writer::stored_under`].
+    /// Adds a higher ceiling to the batch that stores `row`, if the row needs one. Returns it for
+    /// [`Writer::stored_under`].
     pub(super) fn raise_ceiling(
         &mut self,
         partition: Partition,
@@ -93,9 +94,9 @@ impl Writer<'_> {
         Ok(raised)
     }
 
-    /// The batch of [`Writer::raise_ceiling`] was applied.
+    /// Updates the in-memory ceilings after the batch of [`Writer::raise_ceiling`] was applied.
     pub(super) fn stored_under(&mut self, epoch: PartitionEpoch, key: &[u8], raised: Option<Stamp>) {
-        let Ceilings { current, frozen } = &mut self.trees.ceilings;
+        let Ceilings { current, frozen } = &mut self.state.ceilings;
         current.extend(raised.map(|raised| (epoch.partition, raised)));
         if !frozen.is_empty() {
             frozen.remove(&(epoch, key.to_vec()));
@@ -106,7 +107,7 @@ impl Writer<'_> {
     pub(super) fn ceiling_of(&mut self, epoch: PartitionEpoch, key: &[u8], now_us: u64) -> Result<Stamp, CellsError> {
         let ceiling = self.ceiling(epoch.partition)?.max(Stamp::new(now_us, 0));
         Ok(*self
-            .trees
+            .state
             .ceilings
             .frozen
             .entry((epoch, key.to_vec()))
@@ -116,9 +117,9 @@ impl Writer<'_> {
     /// Cleans up after a corrupt head was replaced: its body is unknown, and so is its share in digests and usage.
     pub(super) fn replaced_corrupt(&mut self, epoch: PartitionEpoch, key: &[u8]) -> Result<(), CellsError> {
         self.distrust(epoch);
-        if !inline_is_apart(&self.cells.load(epoch, key, Fetch::Head)?.value) {
+        if !has_separate_body(&self.cells.load(epoch, key, Fetch::Head)?.value) {
             let body = (physical(INLINE_BODIES, epoch, key), Change::Remove);
-            self.cells.rows.apply_within(vec![body], Room::Upkeep)?;
+            self.cells.rows.apply_within(vec![body], SpaceClass::Upkeep)?;
         }
         Ok(())
     }
@@ -177,7 +178,7 @@ impl Replica {
         };
         if matches!(found, Corrupt::Resolved) {
             let unlisted = (corrupt_key(stored), Change::Remove);
-            self.cells.rows.apply_within(vec![unlisted], Room::Upkeep)?;
+            self.cells.rows.apply_within(vec![unlisted], SpaceClass::Upkeep)?;
         }
         Ok(found)
     }
@@ -194,7 +195,7 @@ impl Replica {
             Some(_) | None => return Ok(Corrupt::Other),
         };
         let row = (Bytes::copy_from_slice(stored), change);
-        self.cells.rows.apply_within(vec![row], Room::Upkeep)?;
+        self.cells.rows.apply_within(vec![row], SpaceClass::Upkeep)?;
         Ok(Corrupt::Resolved)
     }
 
@@ -212,10 +213,10 @@ impl Replica {
         let change = match (table, epoch_of(stored)) {
             (CEILINGS, _) => {
                 let bound = derived::ceiling::<NodeRules>(now_us, self.skew_us());
-                Change::Put(encode(rows.trees.ceilings.current.entry(partition).or_insert(bound)))
+                Change::Put(encode(rows.state.ceilings.current.entry(partition).or_insert(bound)))
             }
             (_, Some(epoch)) if self.epoch(partition) != Some(epoch) => Change::Remove,
-            (TALLIES, Some(epoch)) => return rows.forget_tallies(epoch).map(|()| Corrupt::Resolved),
+            (TALLIES, Some(epoch)) => return rows.discard_counters(epoch).map(|()| Corrupt::Resolved),
             (FLOORS, _) => {
                 let watermark = derived::watermark::<NodeRules>(now_us, rows.ceiling(partition)?);
                 Change::Put(encode(&watermark))
@@ -224,11 +225,12 @@ impl Replica {
             _ => Change::Put(encode(&())),
         };
         let row = (Bytes::copy_from_slice(stored), change);
-        self.cells.rows.apply_within(vec![row], Room::Upkeep)?;
+        self.cells.rows.apply_within(vec![row], SpaceClass::Upkeep)?;
         Ok(Corrupt::Resolved)
     }
 
-    /// Replaces a corrupt gate or fence. `value` must reflect a state of the bucket that was read after the corruption was found.
+    /// Replaces a corrupt gate or fence. `value` must reflect a state of the bucket that was read after the corruption
+    /// was found.
     pub(crate) fn restore_derived(
         &self,
         epoch: PartitionEpoch,
@@ -238,9 +240,15 @@ impl Replica {
         let mut rows = self.cells.lock(epoch.partition);
         if self.has_lost_head(epoch, key) {
             let (promised, accepted) = (value.ballot, Some(value));
-            rows.replace(epoch, key, &Cell::default(), Cell { promised, accepted }, Room::Upkeep)?;
+            rows.replace(
+                epoch,
+                key,
+                &Cell::default(),
+                Cell { promised, accepted },
+                SpaceClass::Upkeep,
+            )?;
             rows.replaced_corrupt(epoch, key)?;
-            self.repairs.doubt(&[epoch.partition]);
+            self.repairs.report_loss(&[epoch.partition]);
         }
         Ok(())
     }
@@ -263,8 +271,8 @@ impl Replica {
         }
     }
 
-    /// Lists the inline body of an object, version, annotation or part as corrupt if it does not match its digest. The same applies
-    /// to the copy of a version in the current row. `held` is the value of the row `key`.
+    /// Lists the inline body of an object, version, annotation or part as corrupt if it does not match its digest. The
+    /// same applies to the copy of a version in the current row. `held` is the value of the row `key`.
     pub(super) fn verify_body(&self, partition: Partition, key: &[u8], held: &Accepted<Row>) {
         let is_data = matches!(key.first(), Some(b'a' | b'o' | b'p' | b'v'));
         let Some((epoch, row)) = self.epoch(partition).zip(held.content.live()).filter(|_| is_data) else {
@@ -282,7 +290,7 @@ impl Replica {
             tracing::error!(key = %altered.escape_ascii(), "an inline body does not match its digest; check the memory and the disk");
             let listed = corrupt_key(&physical(INLINE_BODIES, epoch, altered));
             // After a failure, the next read lists it.
-            let _ = (self.cells.rows).apply_within(vec![(listed, Change::Put(Bytes::new()))], Room::Upkeep);
+            let _ = (self.cells.rows).apply_within(vec![(listed, Change::Put(Bytes::new()))], SpaceClass::Upkeep);
         }
     }
 
@@ -318,6 +326,6 @@ impl Replica {
     fn store_body(&self, epoch: PartitionEpoch, key: &[u8], body: &Blob) -> Result<(), CellsError> {
         let body = Change::Put(Bytes::copy_from_slice(body));
         let batch = vec![(physical(INLINE_BODIES, epoch, key), body)];
-        Ok(self.cells.rows.apply_within(batch, Room::Upkeep).map(drop)?)
+        Ok(self.cells.rows.apply_within(batch, SpaceClass::Upkeep).map(drop)?)
     }
 }

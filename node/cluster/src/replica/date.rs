@@ -7,7 +7,7 @@ use trellis_storage::RowsError;
 use super::Replica;
 
 impl Replica {
-    /// The time for each purpose. A replica without a standing has no peers to compare its clock with.
+    /// The time for each purpose. A replica without peer trust has no peers to compare its clock with.
     pub fn dates(&self) -> Dates {
         match self.standing() {
             Some(standing) => standing.clock().dates(),

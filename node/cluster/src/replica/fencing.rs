@@ -1,19 +1,20 @@
-//! Epoch fencing of a replica's rows and blocks: the views of both sides are compared, and the one that is behind
-//! learns. A node that has just entered a partition serves no rows before it has its gates, fences and floor.
+//! Epoch fencing of a replica's rows and blocks. The view of each request is compared with the replica's, and the side
+//! that is behind catches up. A node that has just entered a partition serves no rows until it has its gates, fences
+//! and purge watermark.
 
 use trellis_env::seeded::{NodeFlaw, NodeRules, lacks};
 use trellis_spec::layout::{Admitted, LayoutMark, Partition, Refusal, View, is_open};
-use trellis_spec::peer::{Answer, Envelope};
+use trellis_spec::peer::{CallReply, Envelope};
 use trellis_spec::shard::{Fence, ShardId};
-use trellis_spec::trace::{Record, RefusedStep, Shown, TurnedAway};
+use trellis_spec::trace::{FencingInput, FencingRejection, Record, RefusedStep};
 use trellis_storage::{Position, RowsError, StorageFault};
 
 use super::Replica;
-use crate::blocks::keeper::KeeperError;
+use crate::blocks::block_store::BlockStoreError;
 use crate::common::keyspace::{CellsError, PartitionEpoch};
-use crate::layouts::{Known, LayoutsError};
+use crate::layouts::{LayoutSnapshot, LayoutsError};
 
-/// What epoch fencing has to know of a request.
+/// The parts of a request that epoch fencing checks.
 #[derive(Debug, Clone, Copy)]
 pub struct RequestContext {
     pub partition: Partition,
@@ -24,12 +25,12 @@ pub struct RequestContext {
     pub(super) fence: Option<(ShardId, u64)>,
 }
 
-/// What somebody comes for.
+/// The purpose of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Purpose {
-    /// To be served from rows, by a node that knows its floor.
+    /// An operation on rows, which requires the replica to have its purge watermark.
     Service,
-    /// For what there is, or with what others have.
+    /// A transfer of data to or from the replica, which does not require the watermark.
     Copies,
 }
 
@@ -48,7 +49,7 @@ impl RequestContext {
         }
     }
 
-    /// For a reader of what is told of rows.
+    /// The context of a query for data that is derived from rows, such as bucket usage.
     pub(crate) fn of_reader(partition: Partition, view: View, newest: LayoutMark) -> Self {
         RequestContext {
             partition,
@@ -59,7 +60,7 @@ impl RequestContext {
         }
     }
 
-    /// For a sync of the node itself.
+    /// The context of this node's own sync.
     pub(crate) fn of_sync(partition: Partition, view: View, newest: LayoutMark) -> Self {
         RequestContext {
             partition,
@@ -73,7 +74,7 @@ impl RequestContext {
 
 /// Why a request was not served.
 #[derive(Debug, thiserror::Error)]
-pub enum Refused {
+pub enum ReplicaError {
     #[error("the views differ: {0:?}")]
     StaleView(Refusal),
     #[error("this node has a different layout with the same version")]
@@ -87,73 +88,85 @@ pub enum Refused {
     #[error(transparent)]
     Layouts(#[from] LayoutsError),
     #[error(transparent)]
-    Keeper(#[from] KeeperError),
+    Keeper(#[from] BlockStoreError),
 }
 
-impl Refused {
-    /// Is it for want of room?
+impl ReplicaError {
+    /// Whether the cause is a full disk.
     pub fn is_full(&self) -> bool {
         match self {
-            Refused::Cells(error) => error.is_full(),
-            Refused::Layouts(error) => matches!(error, LayoutsError::Rows(RowsError::Full { .. })),
-            Refused::Keeper(error) => error.is_full(),
-            Refused::StaleView(_) | Refused::OtherLayouts | Refused::ScanRunning | Refused::Resharded(_) => false,
+            ReplicaError::Cells(error) => error.is_full(),
+            ReplicaError::Layouts(error) => matches!(error, LayoutsError::Rows(RowsError::Full { .. })),
+            ReplicaError::Keeper(error) => error.is_full(),
+            ReplicaError::StaleView(_)
+            | ReplicaError::OtherLayouts
+            | ReplicaError::ScanRunning
+            | ReplicaError::Resharded(_) => false,
         }
     }
 
     /// The fault of the block store, if that is the cause.
     pub(super) fn fault(&self) -> Option<StorageFault> {
-        let Refused::Keeper(KeeperError::Blocks(error)) = self else {
+        let ReplicaError::Keeper(BlockStoreError::Blocks(error)) = self else {
             return None;
         };
         error.fault()
     }
 
-    /// Is nothing wrong, but that the node stops?
+    /// Whether the only cause is that the node is shutting down.
     fn is_stopping(&self) -> bool {
         match self {
-            Refused::Cells(error) => error.is_stopping(),
-            Refused::Layouts(error) => matches!(error, LayoutsError::Rows(error) if error.is_stopping()),
-            Refused::Keeper(error) => error.is_stopping(),
-            Refused::StaleView(_) | Refused::OtherLayouts | Refused::ScanRunning | Refused::Resharded(_) => false,
+            ReplicaError::Cells(error) => error.is_stopping(),
+            ReplicaError::Layouts(error) => matches!(error, LayoutsError::Rows(error) if error.is_stopping()),
+            ReplicaError::Keeper(error) => error.is_stopping(),
+            ReplicaError::StaleView(_)
+            | ReplicaError::OtherLayouts
+            | ReplicaError::ScanRunning
+            | ReplicaError::Resharded(_) => false,
         }
     }
 }
 
 impl Replica {
-    /// Epoch fencing. What the request brings is adopted: visible now, and durable before anything is answered.
-    pub fn enter(&self, at: RequestContext) -> Result<Admitted, Refused> {
-        self.admit_shown(at).1
+    /// Admits a request by epoch fencing. A newer view in the request is adopted: it is visible at once, and durable
+    /// before any reply.
+    pub fn enter(&self, at: RequestContext) -> Result<Admitted, ReplicaError> {
+        self.admit_with_input(at).1
     }
 
-    /// The same for a request about this row, or the rows from this one on, and what fencing was shown. A request that is refused
-    /// is recorded, if anybody records.
-    pub(super) fn enter_for(&self, at: RequestContext, key: &[u8]) -> Result<(Shown, Admitted), Refused> {
-        let (shown, admitted) = self.admit_shown(at);
-        let admitted = admitted.inspect_err(|refused| self.record_refused(at.partition, key, shown, refused))?;
+    /// Like [`Self::enter`], for a request about the row `key` or a range that starts there. Also returns the input of
+    /// the decision, and traces a rejection.
+    pub(super) fn enter_for(&self, at: RequestContext, key: &[u8]) -> Result<(FencingInput, Admitted), ReplicaError> {
+        let (shown, admitted) = self.admit_with_input(at);
+        let admitted = admitted.inspect_err(|rejection| self.record_rejection(at.partition, key, shown, rejection))?;
         Ok((shown, admitted))
     }
 
-    fn admit_shown(&self, at: RequestContext) -> (Shown, Result<Admitted, Refused>) {
+    fn admit_with_input(&self, at: RequestContext) -> (FencingInput, Result<Admitted, ReplicaError>) {
         let known = self.layouts.now();
         let peer = &known.peer;
-        let mut shown = Shown {
+        let mut shown = FencingInput {
             known_at: known.written_at.0,
-            footing: peer.knowledge.footing(peer.me, at.partition),
+            footing: peer.knowledge.fencing_state(peer.me, at.partition),
             asked: at.view,
             newest: at.newest,
             opened: None,
         };
-        let admitted = self.judge(at, &known, &mut shown);
+        let admitted = self.check_admission(at, &known, &mut shown);
         (shown, admitted)
     }
 
-    fn judge(&self, at: RequestContext, known: &Known, shown: &mut Shown) -> Result<Admitted, Refused> {
+    fn check_admission(
+        &self,
+        at: RequestContext,
+        known: &LayoutSnapshot,
+        shown: &mut FencingInput,
+    ) -> Result<Admitted, ReplicaError> {
         if shown.footing.is_contradicted(known.mark(), at.view, at.newest) {
-            return Err(Refused::OtherLayouts);
+            return Err(ReplicaError::OtherLayouts);
         }
         let admitted = shown.footing.admit::<NodeRules>(at.partition, at.view);
-        let admitted = admitted.map_err(Refused::StaleView)?;
+        let admitted = admitted.map_err(ReplicaError::StaleView)?;
         if admitted.raises_view() {
             self.layouts.hear_view(at.partition, admitted.view())?;
         }
@@ -161,18 +174,18 @@ impl Replica {
             let openness = self.openness(known, PartitionEpoch::of(&admitted))?;
             shown.opened = Some(openness);
             if !is_open::<NodeRules>(admitted.entered(), openness.synced, openness.raised) {
-                return Err(Refused::StaleView(Refusal::Entering));
+                return Err(ReplicaError::StaleView(Refusal::Entering));
             }
         }
         Ok(admitted)
     }
 
-    fn record_refused(&self, partition: Partition, key: &[u8], shown: Shown, refused: &Refused) {
-        let said = match refused {
-            Refused::StaleView(refusal) => TurnedAway::Refused(*refusal),
-            Refused::OtherLayouts => TurnedAway::OtherLayouts,
-            Refused::ScanRunning | Refused::Resharded(_) => return,
-            Refused::Cells(_) | Refused::Layouts(_) | Refused::Keeper(_) => return,
+    fn record_rejection(&self, partition: Partition, key: &[u8], shown: FencingInput, rejection: &ReplicaError) {
+        let said = match rejection {
+            ReplicaError::StaleView(refusal) => FencingRejection::Refused(*refusal),
+            ReplicaError::OtherLayouts => FencingRejection::OtherLayouts,
+            ReplicaError::ScanRunning | ReplicaError::Resharded(_) => return,
+            ReplicaError::Cells(_) | ReplicaError::Layouts(_) | ReplicaError::Keeper(_) => return,
         };
         if let Some(recorder) = self.recorder().filter(|recorder| recorder.wants(key)) {
             recorder.record(&Record::Refused(RefusedStep {
@@ -184,8 +197,8 @@ impl Replica {
         }
     }
 
-    /// Returns when what was found at `position`, and the view under which it was, are on disk.
-    pub async fn durable(&self, position: Position) -> Result<(), Refused> {
+    /// Waits until the log is durable up to `position`, and so is the current view.
+    pub async fn durable(&self, position: Position) -> Result<(), ReplicaError> {
         if lacks(NodeFlaw::AnswersBeforeDurable) {
             return Ok(());
         }
@@ -193,33 +206,37 @@ impl Replica {
         Ok(self.cells.durable(position).await?)
     }
 
-    pub async fn refuse(&self, refused: Refused) -> Answer {
-        match refused {
-            // A refusal tells of a view, which must not be taken back either.
-            Refused::StaleView(refusal) => match self.layouts.durable().await {
-                Ok(()) => Answer::Refused(refusal),
-                Err(_) => Answer::Failed,
+    pub async fn error_reply(&self, rejection: ReplicaError) -> CallReply {
+        match rejection {
+            // A rejection reports a view, which a crash must not undo either.
+            ReplicaError::StaleView(refusal) => match self.layouts.durable().await {
+                Ok(()) => CallReply::Refused(refusal),
+                Err(_) => CallReply::Failed,
             },
-            // Who it is, and what to do, is said where layouts are compared.
-            Refused::OtherLayouts => Answer::Failed,
-            // It is asked again in a while.
-            Refused::ScanRunning => Answer::Failed,
-            Refused::Resharded(fence) => Answer::Resharded {
+            // The exchange of layouts logs the peer and the remedy.
+            ReplicaError::OtherLayouts => CallReply::Failed,
+            // The peer retries later.
+            ReplicaError::ScanRunning => CallReply::Failed,
+            ReplicaError::Resharded(fence) => CallReply::Resharded {
                 bucket: fence.bucket,
                 shard: fence.shard,
                 version: fence.version,
             },
-            // The replica abstains. The row store has logged the row, and its repair is under way.
-            Refused::Cells(error) if error.is_corrupt() => Answer::Failed,
-            refused @ (Refused::Cells(_) | Refused::Layouts(_) | Refused::Keeper(_)) if refused.is_full() => {
-                Answer::Full
+            // The replica abstains. The row store has logged the row, and its repair is in progress.
+            ReplicaError::Cells(error) if error.is_corrupt() => CallReply::Failed,
+            rejection @ (ReplicaError::Cells(_) | ReplicaError::Layouts(_) | ReplicaError::Keeper(_))
+                if rejection.is_full() =>
+            {
+                CallReply::Full
             }
-            refused @ (Refused::Cells(_) | Refused::Layouts(_) | Refused::Keeper(_)) if refused.is_stopping() => {
-                Answer::Failed
+            rejection @ (ReplicaError::Cells(_) | ReplicaError::Layouts(_) | ReplicaError::Keeper(_))
+                if rejection.is_stopping() =>
+            {
+                CallReply::Failed
             }
-            refused @ (Refused::Cells(_) | Refused::Layouts(_) | Refused::Keeper(_)) => {
-                tracing::error!(error = %refused, "this node cannot serve a request");
-                Answer::Failed
+            rejection @ (ReplicaError::Cells(_) | ReplicaError::Layouts(_) | ReplicaError::Keeper(_)) => {
+                tracing::error!(error = %rejection, "this node cannot serve a request");
+                CallReply::Failed
             }
         }
     }

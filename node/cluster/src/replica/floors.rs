@@ -1,62 +1,63 @@
-//! Floors and forgotten tombstones at a replica: what [`trellis_spec::tombstone`] decides is done here, on disk.
+//! Purge watermarks (*floors*) and tombstone purging at a replica. [`trellis_spec::tombstone`] decides; this module
+//! persists the results.
 //!
-//! A tombstone is forgotten under the partition's lock, as rows are changed, so that no request meets a row without its
-//! tombstone and a floor from before. A reader without the lock reads the floor last.
+//! A purge holds the partition's lock like any change of rows, so no request sees the tombstone gone together with the
+//! old watermark. A reader that does not hold the lock reads the watermark last.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use trellis_env::seeded::NodeRules;
 use trellis_spec::layout::{LayoutVersion, Partition, is_open};
-use trellis_spec::peer::Answer;
+use trellis_spec::peer::CallReply;
 use trellis_spec::register::{Cell, Fetch, Request};
-use trellis_spec::row::{Row, RowKey, is_forgettable};
+use trellis_spec::row::{Row, RowKey, is_purgeable};
 use trellis_spec::stamp::Stamp;
-use trellis_spec::tombstone::{Inward, forgotten, may_forget, report};
-use trellis_spec::trace::{ForgottenRow, Grounds, Openness, RaisedFloor, Record, ReportStep};
+use trellis_spec::tombstone::{SyncActivity, floor_after_purge, may_purge, report};
+use trellis_spec::trace::{Openness, PurgeContext, PurgedRow, RaisedFloor, Record, ReportStep};
 use trellis_storage::{Position, Versioned};
 
 use super::Replica;
-use super::fencing::{Refused, RequestContext};
+use super::fencing::{ReplicaError, RequestContext};
 use crate::common::keyspace::{CellsError, PartitionEpoch};
-use crate::layouts::Known;
-use crate::peers::standing::Standing;
+use crate::layouts::LayoutSnapshot;
+use crate::peers::trust::PeerTrust;
 
-/// Rows that one message may ask about or order to forget.
-pub(crate) const ROWS_AT_A_TIME: usize = 256;
-/// Requests of clients do not wait for more.
+/// The maximum number of rows in one report or purge request.
+pub(crate) const REQUEST_MAX_ROWS: usize = 256;
+/// The number of rows that are handled per acquisition of the lock, which bounds the delay for clients.
 const ROWS_UNDER_LOCK: usize = 16;
 
-/// How many syncs pull rows of a partition into this node.
+/// The number of syncs that are pulling rows into this node, for each partition.
 #[derive(Debug, Default)]
-pub(crate) struct Inflows(Arc<Mutex<BTreeMap<Partition, usize>>>);
+pub(crate) struct ActivePulls(Arc<Mutex<BTreeMap<Partition, usize>>>);
 
-/// As long as it lives, rows that were pulled may be on their way into this node.
+/// A guard that marks a partition as being pulled: while it exists, rows may be in flight to this node.
 #[derive(Debug)]
-pub(crate) struct Inflow {
+pub(crate) struct PullGuard {
     partition: Partition,
     all: Arc<Mutex<BTreeMap<Partition, usize>>>,
 }
 
-impl Inflows {
-    /// A sync begins to pull.
-    pub fn begin(&self, partition: Partition) -> Inflow {
+impl ActivePulls {
+    /// Registers a sync that starts to pull.
+    pub(crate) fn begin(&self, partition: Partition) -> PullGuard {
         *locked(&self.0).entry(partition).or_default() += 1;
-        Inflow {
+        PullGuard {
             partition,
             all: self.0.clone(),
         }
     }
 
-    fn of(&self, partition: Partition) -> Inward {
+    fn of(&self, partition: Partition) -> SyncActivity {
         match locked(&self.0).contains_key(&partition) {
-            true => Inward::Pulling,
-            false => Inward::Quiet,
+            true => SyncActivity::Pulling,
+            false => SyncActivity::Quiet,
         }
     }
 }
 
-impl Drop for Inflow {
+impl Drop for PullGuard {
     fn drop(&mut self) {
         let mut all = locked(&self.all);
         if let Some(count) = all.get_mut(&self.partition) {
@@ -67,13 +68,13 @@ impl Drop for Inflow {
 }
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // What a panicking holder left is whole: a number was changed or not.
+    // A panic cannot leave the map inconsistent, because each update changes a single number.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Replica {
-    /// The floor, where a row holds nothing and somebody looks at it; else it says nothing. No read does. A trace does:
-    /// where a row is gone, the floor tells whether it was forgotten or lost.
+    /// The purge watermark if the row is empty and the watermark is needed, and zero otherwise. A read needs it only
+    /// for a trace, in which it distinguishes a purged row from a lost one.
     pub(super) fn floor_under(
         &self,
         epoch: PartitionEpoch,
@@ -82,11 +83,11 @@ impl Replica {
         request: &Request<Row>,
     ) -> Result<Versioned<Stamp>, CellsError> {
         let is_read = matches!(request, Request::Read(_));
-        let is_looked_at = !is_read || self.recorder().is_some_and(|recorder| recorder.wants(key));
+        let is_needed = !is_read || self.recorder().is_some_and(|recorder| recorder.wants(key));
         let (mut value, mut written_at) = (Stamp::ZERO, Position::default());
-        if cell.accepted.is_none() && is_looked_at {
+        if cell.accepted.is_none() && is_needed {
             match self.cells().floor(epoch) {
-                // The answer to a read does not tell of it, nor does it fail for a trace.
+                // The reply to a read does not include the watermark, so the read neither waits nor fails for it.
                 Ok(floor) if is_read => value = floor.value.unwrap_or_default(),
                 Err(_) if is_read => {}
                 floor => {
@@ -98,49 +99,49 @@ impl Replica {
         Ok(Versioned { value, written_at })
     }
 
-    /// Does this node serve from the rows of a partition's epoch?
-    pub(super) fn is_open(&self, known: &Known, epoch: PartitionEpoch) -> Result<bool, CellsError> {
+    /// Whether this node serves the rows of a partition's epoch.
+    pub(super) fn is_open(&self, known: &LayoutSnapshot, epoch: PartitionEpoch) -> Result<bool, CellsError> {
         let Openness { synced, raised } = self.openness(known, epoch)?;
         Ok(is_open::<NodeRules>(epoch.entered, synced, raised))
     }
 
-    /// What tells that.
-    pub(super) fn openness(&self, known: &Known, epoch: PartitionEpoch) -> Result<Openness, CellsError> {
+    /// The state that determines whether this node serves an epoch.
+    pub(super) fn openness(&self, known: &LayoutSnapshot, epoch: PartitionEpoch) -> Result<Openness, CellsError> {
         let PartitionEpoch { partition, entered } = epoch;
         let synced = known.synced(partition, known.peer.me);
-        // A floor on the epoch, be it zero, was put there by a sync since the node entered.
+        // Any stored watermark, even zero, was written by a sync after the node entered the partition.
         let is_raised = synced < entered && self.cells().floor(epoch)?.value.is_some();
         let raised = if is_raised { entered } else { LayoutVersion::default() };
         Ok(Openness { synced, raised })
     }
 
-    /// Has this node entered a partition, and does not know its floor yet?
+    /// Whether this node has entered a partition but does not have its purge watermark yet.
     pub fn is_entering(&self, partition: Partition) -> bool {
         let known = self.layouts().now();
         let entered = known.peer.knowledge.entered(known.peer.me, partition);
         let is_closed = |entered| {
             let epoch = PartitionEpoch { partition, entered };
-            // Who cannot read its floor cannot serve either, and says so.
+            // If the watermark is unreadable, let the request proceed and report the error.
             self.is_open(&known, epoch).is_ok_and(|is_open| !is_open)
         };
         entered.is_some_and(is_closed)
     }
 
     /// Whether this node serves the partition of a sync that runs under this view.
-    pub(crate) fn has_opened(&self, at: RequestContext) -> Result<bool, Refused> {
+    pub(crate) fn has_opened(&self, at: RequestContext) -> Result<bool, ReplicaError> {
         let epoch = PartitionEpoch::of(&self.enter(at)?);
         Ok(self.is_open(&self.layouts().now(), epoch)?)
     }
 
-    /// Raises the floor to what a sync of this node under this view was told. This opens the node, so its gates and fences
-    /// must be durable.
-    pub(crate) async fn raise_floor(&self, at: RequestContext, floor: Stamp) -> Result<(), Refused> {
+    /// Raises the purge watermark to the one that this node's sync received under this view. The node then serves the
+    /// partition, so its gates and fences must already be durable.
+    pub(crate) async fn raise_floor(&self, at: RequestContext, floor: Stamp) -> Result<(), ReplicaError> {
         self.cells().ready().await?;
         let position = self.raise_now(at, floor)?;
         self.durable(position).await
     }
 
-    fn raise_now(&self, at: RequestContext, floor: Stamp) -> Result<Position, Refused> {
+    fn raise_now(&self, at: RequestContext, floor: Stamp) -> Result<Position, ReplicaError> {
         let mut rows = self.cells().lock(at.partition);
         let epoch = PartitionEpoch::of(&self.enter(at)?);
         let own = self.cells().floor(epoch)?;
@@ -153,33 +154,35 @@ impl Replica {
         Ok(own.written_at)
     }
 
-    /// Says what this node holds of each of these rows. Where it holds nothing its floor may be as high, raised by others of
-    /// its rows, and that is no report: a sync that began to pull before the tombstone was there may yet copy what was
-    /// deleted, below the floor.
-    pub async fn report(&self, at: RequestContext, keys: &[RowKey]) -> Result<Answer, Refused> {
-        if keys.len() > ROWS_AT_A_TIME {
-            return Ok(Answer::Failed);
+    /// Reports the stamp that this node holds for each of these rows.
+    ///
+    /// An absent row is not reported with the purge watermark, which the purges of other rows may have raised just as
+    /// high. A sync that started before the tombstone was written could still copy the deleted value below the
+    /// watermark.
+    pub async fn report(&self, at: RequestContext, keys: &[RowKey]) -> Result<CallReply, ReplicaError> {
+        if keys.len() > REQUEST_MAX_ROWS {
+            return Ok(CallReply::Failed);
         }
         let (mut held, mut position) = (Vec::with_capacity(keys.len()), Position::default());
         for some in keys.chunks(ROWS_UNDER_LOCK) {
             let Some(reported) = self.report_now(at, some)? else {
-                return Ok(Answer::Failed);
+                return Ok(CallReply::Failed);
             };
             held.extend(reported.value);
             position = position.max(reported.written_at);
         }
-        // It is a report under this view, and no other.
+        // The report is valid only under this view.
         self.enter(at)?;
         self.durable(position).await?;
-        Ok(Answer::Reported(held))
+        Ok(CallReply::Reported(held))
     }
 
-    /// Nothing where this node may not forget: what it keeps others do not forget either, for it would have to be brought to
-    /// them again.
-    fn report_now(&self, at: RequestContext, keys: &[RowKey]) -> Result<Option<Versioned<Vec<Stamp>>>, Refused> {
+    /// Returns `None` if this node may not purge. Other replicas then keep their tombstones too, because repair would
+    /// copy them back from this node.
+    fn report_now(&self, at: RequestContext, keys: &[RowKey]) -> Result<Option<Versioned<Vec<Stamp>>>, ReplicaError> {
         let _partition = self.cells().lock(at.partition);
         let epoch = PartitionEpoch::of(&self.enter(at)?);
-        let Some(grounds) = self.grounds(at) else {
+        let Some(grounds) = self.purge_context(at) else {
             return Ok(None);
         };
         let (mut value, mut written_at) = (Vec::with_capacity(keys.len()), Position::default());
@@ -193,73 +196,75 @@ impl Replica {
         Ok(Some(Versioned { value, written_at }))
     }
 
-    /// Forgets these tombstones, as far as it may: everybody reported under the view of the request that they can go.
-    pub async fn forget(&self, at: RequestContext, tombstones: &[(RowKey, Stamp)]) -> Result<Answer, Refused> {
+    /// Purges those of the tombstones that this node may purge. All replicas have reported them under the request's
+    /// view.
+    pub async fn purge(&self, at: RequestContext, tombstones: &[(RowKey, Stamp)]) -> Result<CallReply, ReplicaError> {
         self.cells().ready().await?;
-        if tombstones.len() > ROWS_AT_A_TIME {
-            return Ok(Answer::Failed);
+        if tombstones.len() > REQUEST_MAX_ROWS {
+            return Ok(CallReply::Failed);
         }
         let (mut count, mut position) = (0, Position::default());
         for some in tombstones.chunks(ROWS_UNDER_LOCK) {
-            let (gone, written_at) = self.forget_now(at, some)?;
-            (count, position) = (count + gone, position.max(written_at));
+            let (purged, written_at) = self.purge_now(at, some)?;
+            (count, position) = (count + purged, position.max(written_at));
         }
         self.durable(position).await?;
-        Ok(Answer::Forgotten(count))
+        Ok(CallReply::Forgotten(count))
     }
 
-    fn forget_now(&self, at: RequestContext, tombstones: &[(RowKey, Stamp)]) -> Result<(u32, Position), Refused> {
+    fn purge_now(&self, at: RequestContext, tombstones: &[(RowKey, Stamp)]) -> Result<(u32, Position), ReplicaError> {
         let mut rows = self.cells().lock(at.partition);
         let epoch = PartitionEpoch::of(&self.enter(at)?);
-        let Some(grounds) = self.grounds(at) else {
+        let Some(grounds) = self.purge_context(at) else {
             return Ok((0, Position::default()));
         };
         let mut floor = self.cells().floor(epoch)?.value.unwrap_or_default();
-        let mut gone = Vec::new();
+        let mut purged = Vec::new();
         for (key, tombstone) in tombstones {
-            let may_go = is_forgettable(key) && self.is_old(*tombstone) && self.allows_purge(at, epoch, key)?;
+            let is_allowed = is_purgeable(key) && self.is_old(*tombstone) && self.allows_purge(at, epoch, key)?;
             let cell = self.cells().load(epoch, key, Fetch::Head)?;
-            let raised = forgotten::<Row, NodeRules>(&cell.value, floor, *tombstone);
-            if let Some(raised) = raised.filter(|_| may_go) {
+            let raised = floor_after_purge::<Row, NodeRules>(&cell.value, floor, *tombstone);
+            if let Some(raised) = raised.filter(|_| is_allowed) {
                 floor = raised;
-                gone.push((key, *tombstone));
+                purged.push((key, *tombstone));
             }
         }
-        if gone.is_empty() {
+        if purged.is_empty() {
             return Ok((0, Position::default()));
         }
-        let keys: Vec<&RowKey> = gone.iter().map(|(key, _)| *key).collect();
-        let position = rows.forget(epoch, &keys, floor)?;
-        self.record_forgotten(epoch, grounds, &gone, floor, position);
-        Ok((u32::try_from(gone.len()).unwrap_or(u32::MAX), position))
+        let keys: Vec<&RowKey> = purged.iter().map(|(key, _)| *key).collect();
+        let position = rows.purge(epoch, &keys, floor)?;
+        self.record_purged(epoch, grounds, &purged, floor, position);
+        Ok((u32::try_from(purged.len()).unwrap_or(u32::MAX), position))
     }
 
-    /// By what right this node may forget what was reported under this view; nothing: it may not.
-    fn grounds(&self, at: RequestContext) -> Option<Grounds> {
-        // Its idea of what is past would be wrong.
-        if self.standing().and_then(Standing::clock_differs_us).is_some() {
+    /// The context in which this node may purge tombstones that were reported under this view; `None` if it may not.
+    fn purge_context(&self, at: RequestContext) -> Option<PurgeContext> {
+        // With a skewed clock, this node would misjudge the age of tombstones.
+        if self.standing().and_then(PeerTrust::clock_differs_us).is_some() {
             return None;
         }
         let known = self.layouts().now();
         let (me, knowledge) = (known.peer.me, &known.peer.knowledge);
-        let grounds = Grounds {
+        let grounds = PurgeContext {
             view: at.view,
             known_at: known.written_at.0,
-            syncs: self.inflows.of(at.partition),
+            syncs: self.active_pulls.of(at.partition),
         };
-        let inward = Inward::of(grounds.syncs, known.synced(at.partition, me), known.newest());
-        may_forget::<NodeRules>(knowledge, me, at.partition, at.view, inward).then_some(grounds)
+        let activity = SyncActivity::of(grounds.syncs, known.synced(at.partition, me), known.newest());
+        may_purge::<NodeRules>(knowledge, me, at.partition, at.view, activity).then_some(grounds)
     }
 
-    /// The clock of the node that gave the order may be ahead. A floor near the present or in the future would refuse
-    /// what clients write.
+    /// Whether a tombstone is old enough by this node's clock, because the requester's clock may be ahead. A watermark
+    /// near the present or in the future would reject the writes of clients.
     fn is_old(&self, tombstone: Stamp) -> bool {
         let age_us = self.limits.tombstone_age_us();
         tombstone.time.saturating_add(age_us / 2) <= self.dates().due_us
     }
 
-    /// Under the partition's lock, as what follows: so that the trace has them in the order in which rows and floor changed.
-    fn record_reported(&self, epoch: PartitionEpoch, grounds: Grounds, keys: &[RowKey], held: &[Stamp]) {
+    /// The caller of this and the following functions holds the partition's lock, so that the trace has the order in
+    /// which the rows and the watermark changed.
+    fn record_reported(&self, epoch: PartitionEpoch, grounds: PurgeContext, keys: &[RowKey], held: &[Stamp]) {
         let Some(recorder) = self.recorder() else { return };
         let all = keys.iter().zip(held);
         let wanted = all.filter(|(key, _)| recorder.wants(key));
@@ -274,17 +279,17 @@ impl Replica {
         }
     }
 
-    fn record_forgotten(
+    fn record_purged(
         &self,
         epoch: PartitionEpoch,
-        grounds: Grounds,
-        gone: &[(&RowKey, Stamp)],
+        grounds: PurgeContext,
+        purged: &[(&RowKey, Stamp)],
         floor: Stamp,
         position: Position,
     ) {
         let Some(recorder) = self.recorder() else { return };
-        for (key, tombstone) in gone.iter().filter(|(key, _)| recorder.wants(key)) {
-            recorder.record(&Record::Forgotten(ForgottenRow {
+        for (key, tombstone) in purged.iter().filter(|(key, _)| recorder.wants(key)) {
+            recorder.record(&Record::Forgotten(PurgedRow {
                 partition: epoch.partition,
                 entered: epoch.entered,
                 grounds,

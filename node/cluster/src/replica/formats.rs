@@ -18,8 +18,8 @@ impl Replica {
         admits::<NodeRules>(readable, self.rows_format().min(FOLDER_FORMAT), check)
     }
 
-    /// Raises the format if a bucket has versioning. Earlier versions did so only on the replicas of the bucket's index, which
-    /// leaves its row and the encryption keys of its locked versions unprotected.
+    /// Raises the format if a bucket has versioning. Earlier versions did so only on the replicas of the bucket's
+    /// index, which leaves its row and the encryption keys of its locked versions unprotected.
     pub(super) fn enter_format_of_buckets(&self) -> Result<(), CellsError> {
         let known = self.layouts.now();
         let system = known.peer.knowledge.newest();

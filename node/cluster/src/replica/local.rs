@@ -4,17 +4,17 @@ use trellis_env::seeded::NodeRules;
 use trellis_spec::digest::leaves::LeafSet;
 use trellis_spec::layout::Partition;
 use trellis_spec::local::{Fences, Ledger, Report, Request, Response};
-use trellis_spec::peer::Answer;
+use trellis_spec::peer::CallReply;
 use trellis_spec::register::{Cell, Fetch};
 use trellis_spec::row::{Row, VersionedKey};
 use trellis_spec::version::{RowId, VersionId};
 use trellis_storage::{Position, Versioned};
 
 use super::Replica;
-use super::fencing::{Refused, RequestContext};
+use super::fencing::{ReplicaError, RequestContext};
 use super::versions::loaded::LoadedKey;
 use crate::common::keyspace::{CellsError, PartitionEpoch};
-use crate::inventory::due::Occasion;
+use crate::inventory::due::Priority;
 
 /// An anti-entropy comparison that the ledger knows to be in progress.
 pub(crate) struct StartedComparison {
@@ -23,7 +23,7 @@ pub(crate) struct StartedComparison {
 }
 
 /// The part of a report that depends on the kind of row.
-struct Held {
+struct LocalValue {
     cell: Cell<Row>,
     is_confirmed: bool,
     agrees: Option<bool>,
@@ -31,7 +31,7 @@ struct Held {
 }
 
 impl Replica {
-    pub(super) async fn serve_local(&self, at: RequestContext, request: Request) -> Result<Answer, Refused> {
+    pub(super) async fn serve_local(&self, at: RequestContext, request: Request) -> Result<CallReply, ReplicaError> {
         match request {
             Request::Read {
                 key,
@@ -44,16 +44,16 @@ impl Replica {
                 if let Response::Report { report, .. } = &response
                     && report.staleness_ms.is_none_or(|ms| ms > max_stale_ms / 2)
                 {
-                    self.repairs.due.add([at.partition], Occasion::Turn);
+                    self.repairs.due.add([at.partition], Priority::Routine);
                 }
                 self.durable(position).await?;
-                Ok(Answer::Local(response))
+                Ok(CallReply::Local(response))
             }
             Request::Confirm { key, ballot } => {
                 let mut rows = self.cells.lock(at.partition);
                 let epoch = PartitionEpoch::of(&self.enter(at)?);
-                rows.trees.ledgers.entry(epoch).or_default().confirm(key, ballot);
-                Ok(Answer::Local(Response::Confirmed))
+                rows.state.ledgers.entry(epoch).or_default().confirm(key, ballot);
+                Ok(CallReply::Local(Response::Confirmed))
             }
         }
     }
@@ -65,13 +65,13 @@ impl Replica {
         key: &[u8],
         gate: Option<&[u8]>,
         fetch: Fetch,
-    ) -> Result<(Response, Position), Refused> {
-        let trees = self.cells.share(at.partition);
+    ) -> Result<(Response, Position), ReplicaError> {
+        let state = self.cells.share(at.partition);
         let epoch = PartitionEpoch::of(&self.enter(at)?);
         self.check_row_fence(at, epoch, key)?;
         let (gate, fence) = (self.gate(epoch, gate)?, self.fence_of_row(epoch, key)?);
         let empty = Ledger::default();
-        let ledger = trees.ledgers.get(&epoch).map_or(&empty, |ledger| ledger);
+        let ledger = state.ledgers.get(&epoch).map_or(&empty, |ledger| ledger);
         let held = match VersionedKey::of_row(key, 0) {
             Some((key, RowId::Current)) => self.held_version(epoch, &key, fetch, ledger)?,
             Some((_, RowId::Version(_))) | None => self.held_row(epoch, key, fetch, ledger)?,
@@ -94,9 +94,9 @@ impl Replica {
         key: &[u8],
         fetch: Fetch,
         ledger: &Ledger,
-    ) -> Result<Versioned<Held>, CellsError> {
+    ) -> Result<Versioned<LocalValue>, CellsError> {
         let Versioned { value, written_at } = self.cells.load(epoch, key, fetch)?;
-        let value = Held {
+        let value = LocalValue {
             is_confirmed: is_row_confirmed(ledger, key, &value),
             cell: value,
             agrees: None,
@@ -111,7 +111,7 @@ impl Replica {
         key: &VersionedKey,
         fetch: Fetch,
         ledger: &Ledger,
-    ) -> Result<Versioned<Held>, CellsError> {
+    ) -> Result<Versioned<LocalValue>, CellsError> {
         let body = (fetch == Fetch::Full).then_some(RowId::Current);
         let mut loaded = LoadedKey::load(&self.cells, epoch, key, body)?;
         let agrees = Some(loaded.agrees()?);
@@ -129,7 +129,7 @@ impl Replica {
             }
             None => is_row_confirmed(ledger, &stored, &cell),
         };
-        let value = Held {
+        let value = LocalValue {
             cell,
             is_confirmed,
             agrees,
@@ -139,13 +139,13 @@ impl Replica {
         Ok(Versioned { value, written_at })
     }
 
-    /// Tells the ledger that a comparison starts. Returns `None` for a partition of blocks, which has no ledger.
+    /// Records the start of a comparison in the ledger. Returns `None` for a partition of blocks, which has no ledger.
     pub(crate) fn start_comparison(&self, partition: Partition) -> Option<StartedComparison> {
         let mut rows = (!self.is_of_blocks(partition)).then(|| self.cells.lock(partition))?;
         let (epoch, started_ms) = (self.epoch(partition)?, self.ledger_ms());
         let fences = self.fences(epoch).ok()?.into_iter();
         let fences = fences.map(|fence| (fence.shard, fence.version)).collect();
-        let ledger = rows.trees.ledgers.entry(epoch).or_default();
+        let ledger = rows.state.ledgers.entry(epoch).or_default();
         ledger.start_comparison(started_ms, fences);
         Some(StartedComparison { epoch, started_ms })
     }
@@ -153,14 +153,14 @@ impl Replica {
     /// Whether this replica has purged a tombstone of the partition since its comparison started.
     pub(crate) fn has_purged_during_comparison(&self, partition: Partition) -> bool {
         let rows = self.cells.lock(partition);
-        let ledger = self.epoch(partition).and_then(|epoch| rows.trees.ledgers.get(&epoch));
+        let ledger = self.epoch(partition).and_then(|epoch| rows.state.ledgers.get(&epoch));
         ledger.is_some_and(|ledger| ledger.has_purged_during_comparison())
     }
 
-    /// Tells the ledger that the comparison has succeeded; see [`Ledger::finish_comparison`].
+    /// Records a successful comparison in the ledger; see [`Ledger::finish_comparison`].
     pub(crate) fn finish_comparison(&self, started: &StartedComparison, differing: LeafSet, newest: &Fences) {
         let mut rows = self.cells.lock(started.epoch.partition);
-        if let Some(ledger) = rows.trees.ledgers.get_mut(&started.epoch) {
+        if let Some(ledger) = rows.state.ledgers.get_mut(&started.epoch) {
             ledger.finish_comparison::<NodeRules>(started.started_ms, self.ledger_ms(), differing, newest);
         }
     }

@@ -1,13 +1,14 @@
-//! The replica: answers requests of coordinators, its own node's included.
+//! The replica: serves the requests of coordinators, including that of its own node.
 //!
-//! Every answer, also a refusal or a read, waits until each row version that it tells of is on disk: group commit makes
-//! rows visible before they are durable, and an answer about such a row would promise what a crash can take back.
+//! Every reply, even to a read or with a rejection, waits until the state that it reports is durable. Group commit
+//! makes rows visible before they are on disk, and a reply about such a row would promise something that a crash can
+//! undo.
 
 pub mod blocks;
 pub mod cells;
 pub(crate) mod corrupt;
+pub mod counters;
 mod date;
-pub mod deleted;
 pub(crate) mod digest;
 pub(crate) mod fencing;
 pub(crate) mod floors;
@@ -17,14 +18,14 @@ pub(crate) mod local;
 mod partitions;
 mod payload;
 pub(crate) mod pull;
-pub(crate) mod room;
+pub(crate) mod reserve;
 pub(crate) mod scan;
 pub(crate) mod search;
 mod service;
 pub mod shards;
 pub mod summary;
-pub mod sums;
-pub mod tallies;
+pub mod tombstone_runs;
+pub mod totals;
 pub(crate) mod usage;
 pub(crate) mod versions;
 pub(crate) mod writer;
@@ -41,34 +42,34 @@ use trellis_env::Env;
 use trellis_env::seeded::{NodeFlaw, NodeRules, lacks};
 use trellis_spec::gate::{Gate, GateState};
 use trellis_spec::layout::Partition;
-use trellis_spec::peer::{Answer, Call, Envelope, Peer, StoredRow, newest_stamp, serve_row};
+use trellis_spec::peer::{Call, CallReply, Envelope, Peer, StoredRow, newest_stamp, serve_row};
 use trellis_spec::register::corrupt::{abstains, substitute};
 use trellis_spec::register::{Fetch, Reply, Request};
 use trellis_spec::row::{Row, Summary};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::tombstone::Periods;
-use trellis_spec::trace::Circumstances;
+use trellis_spec::trace::RowContext;
 use trellis_storage::{Block, Blocks, BlocksError, Position, Rows, StorageFault, Urgency, Versioned};
 
-use crate::blocks::keeper::Keeper;
+use crate::blocks::block_store::BlockStore;
 use crate::common::keyspace::{CellsError, PartitionEpoch};
 use crate::common::limits::Limits;
 use crate::events::Queue;
-use crate::inventory::disks::LookAtDisks;
-use crate::inventory::evidence::Repairs;
+use crate::inventory::disks::DiskProbe;
+use crate::inventory::evidence::RepairState;
 use crate::inventory::traffic::TrafficHistory;
 use crate::layouts::{Layouts, LayoutsError};
-use crate::peers::standing::Standing;
+use crate::peers::trust::PeerTrust;
 use crate::trace::Recorder;
 use cells::Cells;
-use fencing::{Refused, RequestContext};
-use floors::Inflows;
+use fencing::{ReplicaError, RequestContext};
+use floors::ActivePulls;
 use items::Items;
 use shards::ShardState;
 use writer::{Mark, RowChange};
 
-/// An answer and the block that travels behind it.
-pub(crate) type Answered = (Answer, Bytes);
+/// A reply, and the message body that accompanies it, such as a block.
+pub(crate) type ReplyWithBody = (CallReply, Bytes);
 
 /// One node's rows and blocks, as its peers see them.
 pub struct Replica {
@@ -77,29 +78,29 @@ pub struct Replica {
     pub cells: Cells,
     items: Items,
     pub shards: ShardState,
-    pub keeper: Keeper,
-    repairs: Repairs,
-    /// Syncs that pull rows into this node.
-    pub(crate) inflows: Inflows,
+    pub block_store: BlockStore,
+    repairs: RepairState,
+    /// The syncs that are pulling rows into this node.
+    pub(crate) active_pulls: ActivePulls,
     pub limits: Limits,
     /// The time of the greatest stamp that was accepted here.
     greatest_us: AtomicU64,
-    /// How far the log must be durable for all rows that syncs took in.
+    /// The log position that must be durable for all rows that syncs have copied.
     pub copied: AtomicU64,
-    /// Whether the peers trust this node; nothing where nobody asks them.
-    standing: Option<Arc<Standing>>,
-    /// Who writes down what this node does, if anybody.
+    /// Whether the peers trust this node; `None` if trust is not checked.
+    standing: Option<Arc<PeerTrust>>,
+    /// The trace recorder, if tracing is enabled.
     recorder: Option<Arc<Recorder>>,
-    /// Who looks at the disks, where there are any.
-    pub disks: Option<LookAtDisks>,
-    /// The events that wait here, where webhooks are told of any.
+    /// Reports the state of the node's disks, if it has any.
+    pub disks: Option<DiskProbe>,
+    /// The queue of pending events, if event notifications are enabled.
     pub events: Option<Arc<Queue>>,
     /// The client requests that this node served recently.
     pub traffic: TrafficHistory,
 }
 
 impl Replica {
-    /// A replica over what a node has on disk. `peer` is who it is, and the layout that its cluster began with.
+    /// Opens a replica on a node's storage. `peer` holds the node's ID and the first layout of its cluster.
     pub fn new(
         env: Env,
         peer: Peer,
@@ -108,17 +109,17 @@ impl Replica {
         limits: Limits,
     ) -> Result<Self, LayoutsError> {
         let layouts = Arc::new(Layouts::open(env.clone(), rows.clone(), peer)?);
-        let has_tallies = tallies::begin(rows.as_ref())?;
+        let has_counters = counters::record_start(rows.as_ref())?;
         let greatest_us = AtomicU64::new(0);
         let replica = Replica {
-            keeper: Keeper::new(env.clone(), rows.clone(), blocks),
+            block_store: BlockStore::new(env.clone(), rows.clone(), blocks),
             env,
             layouts,
-            cells: Cells::new(rows, Periods::of_age(limits.tombstone_age_us())).with_tallies(has_tallies),
+            cells: Cells::new(rows, Periods::of_age(limits.tombstone_age_us())).with_counters(has_counters),
             items: Items::new(),
             shards: ShardState::default(),
-            repairs: Repairs::default(),
-            inflows: Inflows::default(),
+            repairs: RepairState::default(),
+            active_pulls: ActivePulls::default(),
             limits,
             greatest_us,
             copied: AtomicU64::new(0),
@@ -134,8 +135,8 @@ impl Replica {
         Ok(replica)
     }
 
-    /// From now on it answers only those who trust the node.
-    pub fn with_standing(self, standing: Arc<Standing>) -> Self {
+    /// Enables peer trust: the replica then serves only peers that trust this node.
+    pub fn with_standing(self, standing: Arc<PeerTrust>) -> Self {
         standing.clock().persist_in(&self.cells.rows);
         Replica {
             standing: Some(standing),
@@ -143,16 +144,16 @@ impl Replica {
         }
     }
 
-    /// Its steps, and those of the coordinator beside it, are recorded if anybody does.
+    /// Sets the recorder that traces this replica and its node's coordinator.
     pub fn with_recorder(self, recorder: Option<Arc<Recorder>>) -> Self {
         if let Some(recorder) = &recorder {
             self.layouts.record_to(recorder);
-            self.keeper.record_to(recorder);
+            self.block_store.record_to(recorder);
         }
         Replica { recorder, ..self }
     }
 
-    /// From now on peers can ask for these events.
+    /// Lets peers query this queue of events.
     pub fn with_events(self, events: Arc<Queue>) -> Self {
         Replica {
             events: Some(events),
@@ -160,20 +161,20 @@ impl Replica {
         }
     }
 
-    /// From now on it can say how the disks of its node are.
-    pub fn with_disks(self, look: LookAtDisks) -> Self {
+    /// Lets the replica report the state of the node's disks.
+    pub fn with_disks(self, disks: DiskProbe) -> Self {
         Replica {
-            disks: Some(look),
+            disks: Some(disks),
             ..self
         }
     }
 
-    /// Who writes down what this node does, if anybody.
+    /// The trace recorder, if tracing is enabled.
     pub fn recorder(&self) -> Option<&Recorder> {
         self.recorder.as_deref()
     }
 
-    /// The format of what the data folder holds.
+    /// The format of the data directory.
     pub fn rows_format(&self) -> u32 {
         self.cells.rows.format()
     }
@@ -183,16 +184,16 @@ impl Replica {
         self.cells.rows.fault()
     }
 
-    /// Whether the peers trust this node, where they are asked.
-    pub fn standing(&self) -> Option<&Standing> {
+    /// Whether the peers trust this node; `None` if trust is not checked.
+    pub fn standing(&self) -> Option<&PeerTrust> {
         self.standing.as_deref()
     }
 
-    /// Answers a request of this very node.
-    pub(crate) async fn answer_here(&self, envelope: Envelope, payload: Payload) -> Answered {
+    /// Serves a request from this node's own coordinator.
+    pub(crate) async fn serve_own_call(&self, envelope: Envelope, payload: Payload) -> ReplyWithBody {
         match self.may_serve_here().await {
-            true => self.answer(envelope, payload).await,
-            false => (Answer::Failed, Bytes::new()),
+            true => self.serve_call(envelope, payload).await,
+            false => (CallReply::Failed, Bytes::new()),
         }
     }
 
@@ -200,29 +201,29 @@ impl Replica {
     async fn may_serve_here(&self) -> bool {
         match &self.standing {
             _ if self.layouts.now().fenced().is_some() => false,
-            Some(standing) => !standing.is_refused() && standing.is_welcome().await,
+            Some(standing) => !standing.is_refused() && standing.is_accepted().await,
             None => true,
         }
     }
 
-    /// What this node knows of layouts, and who it is.
+    /// This node's identity and its knowledge of layouts.
     pub fn layouts(&self) -> &Arc<Layouts> {
         &self.layouts
     }
 
-    /// Where the rows of a partition lie here, if this node has a part in it.
+    /// The epoch under which a partition's rows are stored; `None` if this node is not one of its replicas.
     pub fn epoch(&self, partition: Partition) -> Option<PartitionEpoch> {
         let peer = &self.layouts.now().peer;
         let entered = peer.knowledge.entered(peer.me, partition)?;
         Some(PartitionEpoch { partition, entered })
     }
 
-    /// Lets others have their turn.
-    pub async fn rest(&self, pause: Duration) {
+    /// Sleeps, so that other tasks can run.
+    pub async fn sleep(&self, pause: Duration) {
         self.env.clock.sleep(pause).await;
     }
 
-    /// A row with this stamp was taken in.
+    /// Records that a row with this stamp was stored.
     pub(crate) fn note_stamp(&self, stamp: Stamp) {
         self.greatest_us.fetch_max(stamp.time, Ordering::Relaxed);
     }
@@ -232,13 +233,13 @@ impl Replica {
         self.greatest_us.load(Ordering::Relaxed)
     }
 
-    /// The keeper of this node's blocks.
-    pub fn keeper(&self) -> &Keeper {
-        &self.keeper
+    /// This node's block store.
+    pub fn block_store(&self) -> &BlockStore {
+        &self.block_store
     }
 
-    /// What is known of how whole this node's copies are.
-    pub fn repairs(&self) -> &Repairs {
+    /// The repair state of this node's partitions.
+    pub fn repairs(&self) -> &RepairState {
         &self.repairs
     }
 
@@ -247,28 +248,31 @@ impl Replica {
         &self.cells
     }
 
-    /// Names data, so that they can be stored as a block.
-    pub async fn name_block(&self, data: Bytes, urgency: Urgency) -> Result<Block, BlocksError> {
-        self.keeper.name(data, urgency).await
+    /// Hashes data, so that it can be stored as a block.
+    pub async fn hash_block(&self, data: Bytes, urgency: Urgency) -> Result<Block, BlocksError> {
+        self.block_store.name(data, urgency).await
     }
 
-    /// Answers one request. The rarer ones are boxed: every call would allocate and copy room for the largest.
-    pub async fn answer(&self, envelope: Envelope, mut payload: Payload) -> Answered {
+    /// Serves one request. Rare requests are boxed, because otherwise every call would allocate and copy the largest
+    /// future.
+    pub async fn serve_call(&self, envelope: Envelope, mut payload: Payload) -> ReplyWithBody {
         let (mut at, mut call) = (RequestContext::of(&envelope), envelope.call);
         if let Call::Shard(header) = &call {
             let inner = std::mem::replace(&mut payload, Payload::Nothing).into_call();
             let entered = Box::pin(self.enter_shard(at, header)).await;
             (at, call) = match (entered, inner) {
                 (Ok(at), Some(inner)) => (at, inner),
-                (Ok(_), None) => return (Answer::Failed, Bytes::new()),
-                (Err(refused), _) => return (self.refuse(refused).await, Bytes::new()),
+                (Ok(_), None) => return (CallReply::Failed, Bytes::new()),
+                (Err(rejection), _) => return (self.error_reply(rejection).await, Bytes::new()),
             };
         }
-        let answered = match call {
+        let result = match call {
             Call::Row { key, gate, request } => self.row(at, &key, gate.as_deref(), &request).await,
             Call::Key { key, gate, request } => Box::pin(self.key(at, &key, gate, &request)).await,
-            Call::ListCurrent(range) => Box::pin(self.list_current(at, &range)).await.map(Answer::Current),
-            Call::ListCurrentHeads(range) => Box::pin(self.list_current(at, &range)).await.map(Answer::CurrentHeads),
+            Call::ListCurrent(range) => Box::pin(self.list_current(at, &range)).await.map(CallReply::Current),
+            Call::ListCurrentHeads(range) => Box::pin(self.list_current(at, &range))
+                .await
+                .map(CallReply::CurrentHeads),
             Call::ListVersions { range, below } => Box::pin(self.list_versions(at, &range, below)).await,
             Call::Search(request) => Box::pin(self.search(at, &request)).await,
             Call::Scan { from, to, limit, gate } => {
@@ -279,50 +283,50 @@ impl Replica {
                 let gate = gate.as_deref();
                 Box::pin(self.scan::<Summary>(at, &from, &to, limit, gate)).await
             }
-            Call::Skip { from, to, limit } => Box::pin(self.deleted(at, from, &to, limit)).await,
+            Call::Skip { from, to, limit } => Box::pin(self.summarize_tombstones(at, from, &to, limit)).await,
             Call::StoreBlock(reference) => {
                 let block = payload.into_block(reference.block);
-                Box::pin(self.keep_block(at, reference, Some(block))).await
+                Box::pin(self.store_block(at, reference, Some(block))).await
             }
-            Call::ReferBlock(reference) => Box::pin(self.keep_block(at, reference, None)).await,
+            Call::ReferBlock(reference) => Box::pin(self.store_block(at, reference, None)).await,
             Call::FetchBlock(name) => match self.enter(at) {
                 Ok(admitted) => {
-                    let found = Box::pin(self.keeper.fetch(name)).await;
-                    return self.tell_block(admitted.partition(), name, found);
+                    let found = Box::pin(self.block_store.fetch(name)).await;
+                    return self.block_reply(admitted.partition(), name, found);
                 }
-                Err(refused) => Err(refused),
+                Err(rejection) => Err(rejection),
             },
             Call::FetchWithin { block, from, to } => match self.enter(at) {
                 Ok(admitted) => {
-                    let found = Box::pin(self.keeper.fetch_within(block, from as usize..to as usize)).await;
-                    return self.tell_block(admitted.partition(), block, found);
+                    let found = Box::pin(self.block_store.fetch_within(block, from as usize..to as usize)).await;
+                    return self.block_reply(admitted.partition(), block, found);
                 }
-                Err(refused) => Err(refused),
+                Err(rejection) => Err(rejection),
             },
             Call::Pull { extent, from, limit } => {
                 Box::pin(self.pull(at, &extent, from.unwrap_or_default(), limit)).await
             }
-            Call::Digest(summed) => Box::pin(self.digest(at, summed)).await,
+            Call::Digest(scope) => Box::pin(self.digest(at, scope)).await,
             Call::Leaves(root) => Box::pin(self.leaves(at, root)).await,
             Call::PullReferences { extent, after, limit } => {
                 Box::pin(self.pull_references(at, &extent, after, limit)).await
             }
-            Call::Items => match self.answer_items(at, payload.into_bytes()).await {
-                Ok(answered) => return answered,
-                Err(refused) => Err(refused),
+            Call::Items => match self.serve_items_body(at, payload.into_bytes()).await {
+                Ok(result) => return result,
+                Err(rejection) => Err(rejection),
             },
             Call::Move(request) => Box::pin(self.serve_move(at, request)).await,
             Call::Local(request) => Box::pin(self.serve_local(at, request)).await,
             // Headers are not nested.
-            Call::Shard(_) => Ok(Answer::Failed),
+            Call::Shard(_) => Ok(CallReply::Failed),
             Call::Report(keys) => Box::pin(self.report(at, &keys)).await,
-            Call::Forget(tombstones) => Box::pin(self.forget(at, &tombstones)).await,
+            Call::Forget(tombstones) => Box::pin(self.purge(at, &tombstones)).await,
         };
-        match answered {
-            Ok(answer) => (answer, Bytes::new()),
-            Err(refused) => {
-                let cause = StorageFault::encode(refused.fault());
-                (self.refuse(refused).await, cause)
+        match result {
+            Ok(call_reply) => (call_reply, Bytes::new()),
+            Err(rejection) => {
+                let cause = StorageFault::encode(rejection.fault());
+                (self.error_reply(rejection).await, cause)
             }
         }
     }
@@ -333,13 +337,13 @@ impl Replica {
         key: &[u8],
         gate: Option<&[u8]>,
         request: &Request<Row>,
-    ) -> Result<Answer, Refused> {
+    ) -> Result<CallReply, ReplicaError> {
         if !matches!(request, Request::Read(_)) {
             self.cells.ready().await?;
         }
-        let (answer, position) = self.serve(at, key, gate, request)?;
+        let (call_reply, position) = self.serve(at, key, gate, request)?;
         // Clients read objects through their gate. A read without it is a repair, or follows a failed authentication.
-        if let (None, Request::Read(Fetch::Full), Answer::Row { reply, .. }) = (gate, request, &answer)
+        if let (None, Request::Read(Fetch::Full), CallReply::Row { reply, .. }) = (gate, request, &call_reply)
             && let Reply::Row { accepted: Some(held) } = reply
         {
             self.verify_body(at.partition, key, held);
@@ -348,18 +352,19 @@ impl Replica {
         if let Some(recorder) = &self.recorder {
             recorder.durable(position);
         }
-        Ok(answer)
+        Ok(call_reply)
     }
 
-    /// The transaction: the view is compared, row and gate are read, the rule is applied, the change is made visible.
+    /// The transaction of a row request: checks the view, reads the row and the gate, applies the rule, and makes the
+    /// change visible.
     fn serve(
         &self,
         at: RequestContext,
         key: &[u8],
         gate: Option<&[u8]>,
         request: &Request<Row>,
-    ) -> Result<(Answer, Position), Refused> {
-        // The view is compared under the lock: who pulls rows under a newer one waits for it, and misses nothing.
+    ) -> Result<(CallReply, Position), ReplicaError> {
+        // The view is checked under the lock, so a pull under a newer view waits for this change and cannot miss it.
         let is_read = matches!(request, Request::Read(_));
         let _shared = is_read.then(|| self.cells.share(at.partition));
         let mut rows = (!is_read).then(|| self.cells.lock(at.partition));
@@ -376,7 +381,7 @@ impl Replica {
         {
             let (reply, position) = (served.value, served.written_at.max(gate.written_at));
             let gate = gate.value.gate;
-            return Ok((Answer::Row { reply, gate }, position));
+            return Ok((CallReply::Row { reply, gate }, position));
         }
         let (cell, is_corrupt) = match self.load_for(epoch, key, request) {
             Err(error) if error.is_corrupt() && !abstains::<Row, NodeRules>(request) => {
@@ -397,7 +402,7 @@ impl Replica {
         };
         let (now_us, skew_us) = (self.now_us(), self.skew_us());
         let served = serve_row::<Row, NodeRules>(&admitted, &stored, now_us, skew_us, request);
-        let at = Circumstances {
+        let at = RowContext {
             admitted,
             shown,
             key,
@@ -406,10 +411,10 @@ impl Replica {
             skew_us,
         };
         let recorder = self.recorder.as_ref();
-        let mut step = recorder.and_then(|recorder| recorder.stepped(at, &stored, request, &served));
+        let mut step = recorder.and_then(|recorder| recorder.start_step(at, &stored, request, &served));
         let mut position = cell.written_at.max(gate.written_at).max(floor.written_at);
-        if let Some(changed) = served.changed.filter(|_| !self.lacks(request)) {
-            let room = room::asked(request, &stored.cell);
+        if let Some(changed) = served.changed.filter(|_| !self.drops_change(request)) {
+            let room = reserve::for_request(request, &stored.cell);
             let rows = rows.as_mut().expect("a read changes nothing");
             let replaced = match &versioned {
                 None => rows.replace(epoch, key, &stored.cell, changed, room)?,
@@ -421,14 +426,14 @@ impl Replica {
             };
             if is_corrupt {
                 rows.replaced_corrupt(epoch, key)?;
-                self.repairs.doubt(&[epoch.partition]);
+                self.repairs.report_loss(&[epoch.partition]);
             }
             step.iter_mut().for_each(|step| step.stored(replaced));
             position = position.max(replaced);
             self.note_stamp(newest_stamp(request).unwrap_or_default());
         }
         Ok((
-            Answer::Row {
+            CallReply::Row {
                 reply: served.reply,
                 gate: gate.value.gate,
             },
@@ -436,8 +441,8 @@ impl Replica {
         ))
     }
 
-    /// Is this change not to be stored? In builds for tests alone.
-    fn lacks(&self, request: &Request<Row>) -> bool {
+    /// Whether a seeded defect drops this change. Only test builds have such defects.
+    fn drops_change(&self, request: &Request<Row>) -> bool {
         let forgotten = matches!(request, Request::Prepare { .. }) && lacks(NodeFlaw::PromisesForgotten);
         forgotten || lacks(NodeFlaw::ChangesLost) && self.env.random_u64().is_multiple_of(50)
     }

@@ -3,21 +3,21 @@
 use trellis_spec::layout::Partition;
 
 use super::Replica;
-use crate::inventory::evidence::mine;
+use crate::inventory::evidence::assigned_partitions;
 
 impl Replica {
-    /// Partitions that this node is to hold.
+    /// The partitions that this node must store.
     pub fn partitions(&self) -> Vec<Partition> {
-        mine(&self.layouts().now())
+        assigned_partitions(&self.layouts().now())
     }
 
-    /// Those of rows.
+    /// This node's partitions of rows.
     pub fn partitions_of_rows(&self) -> Vec<Partition> {
         let all = self.partitions().into_iter();
         all.filter(|partition| !self.is_of_blocks(*partition)).collect()
     }
 
-    /// Those of blocks.
+    /// This node's partitions of blocks.
     pub(crate) fn partitions_of_blocks(&self) -> Vec<Partition> {
         let all = self.partitions().into_iter();
         all.filter(|partition| self.is_of_blocks(*partition)).collect()

@@ -7,11 +7,11 @@ use trellis_storage::Block;
 
 use crate::wire::{decode, encode};
 
-/// What comes with a request.
+/// The body of a request.
 pub enum Payload {
-    /// Nothing.
+    /// No body.
     Nothing,
-    /// A block that this node named.
+    /// A block that this node has hashed.
     Named(Block),
     /// Unverified data: a block that a peer sent, a request about items, or an encoded call to a shard.
     Received(Bytes),
@@ -20,7 +20,7 @@ pub enum Payload {
 }
 
 impl Payload {
-    /// The block of this name.
+    /// The payload as the block with this hash.
     pub(super) fn into_block(self, name: BlockName) -> Block {
         match self {
             Payload::Named(block) => block,
@@ -29,7 +29,7 @@ impl Payload {
         }
     }
 
-    /// The bytes that travel behind the request.
+    /// The payload as a message body.
     pub fn into_bytes(self) -> Bytes {
         match self {
             Payload::Named(block) => block.into_data(),

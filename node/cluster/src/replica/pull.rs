@@ -1,8 +1,7 @@
-//! Rows and references on their way to a new owner, or to one that lacks some: what a replica hands out, and what one
-//! takes in.
+//! Both ends of copying rows and block references to a new owner, or to a replica that is missing some.
 //!
-//! What falls into a leaf is found by reading: keys lie in their own order. A question for some leaves looks at many more
-//! rows than it hands out, so that it does not take a message for each.
+//! Keys are not ordered by digest leaf, so the rows of a leaf are found by scanning. A request for some leaves examines
+//! many more rows than it returns, to avoid one message per row.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -10,7 +9,7 @@ use std::time::Duration;
 use trellis_env::seeded::{NodeFlaw, NodeRules, lacks};
 use trellis_spec::digest::leaves::{Extent, Leaf, LeafSet};
 use trellis_spec::layout::{Partition, Pulled};
-use trellis_spec::peer::Answer;
+use trellis_spec::peer::CallReply;
 use trellis_spec::register::{Accepted, Copied, Fetch};
 use trellis_spec::row::{BlockName, Row, RowKey, VersionId, gate_of};
 use trellis_spec::stamp::Stamp;
@@ -18,65 +17,67 @@ use trellis_spec::trace::{PageOf, Record};
 use trellis_storage::{Position, Versioned};
 
 use super::cells::Range;
-use super::fencing::{Refused, RequestContext};
+use super::fencing::{ReplicaError, RequestContext};
 use super::scan::Page;
 use super::writer::{Mark, RowChange};
-use super::{Replica, room, versions};
-use crate::blocks::keeper::KeeperError;
+use super::{Replica, reserve, versions};
+use crate::blocks::block_store::BlockStoreError;
 use crate::blocks::presence::LocalReference;
 use crate::common::keyspace::PartitionEpoch;
 use crate::wire::encode;
 
-/// Rows or references looked at, at a time, for those of some leaves; others have their turn in between.
+/// The number of rows or references that are examined before other tasks can run.
 const STEP: usize = 500;
 const BETWEEN_STEPS: Duration = Duration::from_millis(1);
-/// Steps for one answer: it has to arrive before the node that asks loses patience (`limits.patience_ms`).
+/// The maximum number of steps for one reply, which must arrive within the requester's straggler timeout
+/// (`limits.patience_ms`).
 const STEPS_MAX: usize = 8;
 
-/// What became of a row that was to be taken in.
+/// The result of copying a row to this replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RowCopied {
-    /// This node holds it, or something newer.
+pub enum CopyOutcome {
+    /// The replica already holds the value, or a newer one.
     Held,
-    /// It does now.
+    /// The replica has stored the value.
     Taken,
-    /// It would, if it came with its body.
+    /// The value must be sent again with its inline body.
     NeedsBody,
-    /// A promise above this stamp keeps it out.
+    /// The replica has promised this ballot, which is above the value's.
     Promised(Stamp),
 }
 
 impl Replica {
-    /// Hands rows to another owner. Its view was adopted first, and what was served before is visible.
+    /// Returns a page of rows to another owner. Its view is adopted first, so every change under an older view is
+    /// visible.
     pub(crate) async fn pull(
         &self,
         at: RequestContext,
         extent: &Extent,
         from: RowKey,
         limit: u32,
-    ) -> Result<Answer, Refused> {
+    ) -> Result<CallReply, ReplicaError> {
         let epoch = {
             let _rows = self.cells.lock(at.partition);
             PartitionEpoch::of(&self.enter(at)?)
         };
         let limit = self.pull_limit(limit);
-        let (sight, first) = (self.sight(&at.partition.0.to_be_bytes()), from.clone());
+        let (page_recorder, first) = (self.page_recorder(&at.partition.0.to_be_bytes()), from.clone());
         let range = match extent {
             Extent::Everything => self.cells.scan(epoch, &from, None, limit, self.limits.scan_max_bytes)?,
             Extent::Leaves(leaves) => self.pick(epoch, leaves, from, limit).await?,
         };
-        // After the rows: it stands for the tombstones that were not among them any more.
+        // Read the watermark after the rows, so that it covers the tombstones that were purged from them.
         let floor = self.cells.floor(epoch)?;
         let (shown, admitted) = self.enter_for(at, &first)?;
         self.durable(range.written_at.max(floor.written_at)).await?;
         let Range { cells, bound } = range.value;
-        let is_told = !lacks(NodeFlaw::EmptyPulls);
+        let sends_rows = !lacks(NodeFlaw::EmptyPulls);
         let pulled = Pulled {
-            rows: cells.into_iter().filter(|_| is_told).collect(),
-            bound: bound.filter(|_| is_told),
+            rows: cells.into_iter().filter(|_| sends_rows).collect(),
+            bound: bound.filter(|_| sends_rows),
             floor: floor.value.unwrap_or_default(),
         };
-        if let Some(sight) = &sight {
+        if let Some(page_recorder) = &page_recorder {
             let page = Page {
                 from: &first,
                 limit,
@@ -84,20 +85,20 @@ impl Replica {
                 bound: pulled.bound.as_ref(),
             };
             let (extent, floor) = (*extent, pulled.floor);
-            let step = sight.read(admitted, shown, &page, PageOf::Pull { extent, floor });
-            step.into_iter().for_each(|step| sight.told(step));
+            let step = page_recorder.read(admitted, shown, &page, PageOf::Pull { extent, floor });
+            step.into_iter().for_each(|step| page_recorder.record(step));
         }
-        Ok(Answer::Pulled(pulled))
+        Ok(CallReply::Pulled(pulled))
     }
 
-    /// The rows of some leaves, from one key on.
+    /// The rows in the given leaves, starting at `from`.
     async fn pick(
         &self,
         epoch: PartitionEpoch,
         leaves: &LeafSet,
         from: RowKey,
         limit: usize,
-    ) -> Result<Versioned<Range>, Refused> {
+    ) -> Result<Versioned<Range>, ReplicaError> {
         let (mut cells, mut bytes) = (Vec::new(), 0_usize);
         let (mut bound, mut written_at) = (Some(from), Position::default());
         'steps: for _ in 0..STEPS_MAX {
@@ -115,20 +116,25 @@ impl Replica {
                 }
                 cells.push((key, cell));
             }
-            self.rest(BETWEEN_STEPS).await;
+            self.sleep(BETWEEN_STEPS).await;
         }
         let value = Range { cells, bound };
         Ok(Versioned { value, written_at })
     }
 
-    /// Takes a settled row in, for a sync of this node under this view.
-    pub async fn copy(&self, at: RequestContext, key: &[u8], held: &Accepted<Row>) -> Result<RowCopied, Refused> {
+    /// Stores a settled row for a sync of this node under this view.
+    pub async fn copy(
+        &self,
+        at: RequestContext,
+        key: &[u8],
+        held: &Accepted<Row>,
+    ) -> Result<CopyOutcome, ReplicaError> {
         self.cells.ready().await?;
         let partition = at.partition;
         let mut rows = self.cells.lock(partition);
         let epoch = PartitionEpoch::of(&self.enter(at)?);
         if !self.admits_copy(at, epoch, key)? {
-            return Ok(RowCopied::Held);
+            return Ok(CopyOutcome::Held);
         }
         let Versioned {
             value: cell,
@@ -140,14 +146,17 @@ impl Replica {
         };
         match copied {
             Copied::Held => {
-                // A client's write may have brought it a moment ago.
+                // A client's write may have stored it just now, and may not be durable yet.
                 self.copied.fetch_max(written_at.0, Ordering::Relaxed);
-                Ok(RowCopied::Held)
+                Ok(CopyOutcome::Held)
             }
-            Copied::Promised(above) => Ok(RowCopied::Promised(above)),
-            Copied::Taken(_) if !held.content.is_whole() => Ok(RowCopied::NeedsBody),
+            Copied::Promised(above) => Ok(CopyOutcome::Promised(above)),
+            Copied::Taken(_) if !held.content.is_whole() => Ok(CopyOutcome::NeedsBody),
             Copied::Taken(changed) => {
-                let (room, gate) = (room::needed(held, &cell), self.gate(epoch, gate_of(key).as_deref())?);
+                let (room, gate) = (
+                    reserve::for_value(held, &cell),
+                    self.gate(epoch, gate_of(key).as_deref())?,
+                );
                 let position = match versions::versioned_row(key, gate.value.gate) {
                     None => rows.replace(epoch, key, &cell, changed, room)?,
                     Some((versioned, row)) => {
@@ -171,58 +180,62 @@ impl Replica {
                 if held.content.live().is_some_and(|row| row.fence().is_some()) {
                     self.shards.fences.changed();
                 }
-                Ok(RowCopied::Taken)
+                Ok(CopyOutcome::Taken)
             }
         }
     }
 
-    /// Returns when everything that was taken in until now is on disk.
-    pub(crate) async fn copies_durable(&self) -> Result<(), Refused> {
+    /// Waits until all rows that were copied so far are durable.
+    pub(crate) async fn copies_durable(&self) -> Result<(), ReplicaError> {
         let copied = Position(self.copied.load(Ordering::Relaxed));
         self.durable(copied).await
     }
 
-    /// Hands references to another owner. What is kept after this, under an older view, is not acknowledged.
+    /// Returns a page of references to another owner. A reference that is stored later under an older view is not
+    /// acknowledged.
     pub(crate) async fn pull_references(
         &self,
         at: RequestContext,
         extent: &Extent,
         after: Option<(BlockName, VersionId)>,
         limit: u32,
-    ) -> Result<Answer, Refused> {
+    ) -> Result<CallReply, ReplicaError> {
         self.enter(at)?;
         self.durable(Position::default()).await?;
         let limit = self.pull_limit(limit);
         let picked = self.pick_references(at.partition, extent, after, limit).await;
         self.enter(at)?;
         let (found, next) = picked?;
-        let found = found.into_iter().map(LocalReference::told).collect();
-        Ok(Answer::References { found, next })
+        let found = found.into_iter().map(LocalReference::into_pulled).collect();
+        Ok(CallReply::References { found, next })
     }
 
-    /// At most `limit` references of an extent after this one, and where to go on.
+    /// At most `limit` references of an extent that follow `after`, and the position at which to continue.
     async fn pick_references(
         &self,
         partition: Partition,
         extent: &Extent,
         mut after: Option<(BlockName, VersionId)>,
         limit: usize,
-    ) -> Result<(Vec<LocalReference>, Option<(BlockName, VersionId)>), KeeperError> {
+    ) -> Result<(Vec<LocalReference>, Option<(BlockName, VersionId)>), BlockStoreError> {
         let mut found: Vec<LocalReference> = Vec::new();
         for _ in 0..STEPS_MAX {
             let step = STEP.min(limit - found.len());
-            let (step, next) = self.keeper.own(partition, after, step, extent).await?;
+            let (step, next) = self
+                .block_store
+                .local_references(partition, after, step, extent)
+                .await?;
             found.extend(step);
             after = next;
             if after.is_none() || found.len() == limit {
                 break;
             }
-            self.rest(BETWEEN_STEPS).await;
+            self.sleep(BETWEEN_STEPS).await;
         }
         Ok((found, after))
     }
 
-    pub(super) fn pull_limit(&self, asked: u32) -> usize {
-        self.limits.scan_max_rows.min(asked as usize).max(1)
+    pub(super) fn pull_limit(&self, requested: u32) -> usize {
+        self.limits.scan_max_rows.min(requested as usize).max(1)
     }
 }

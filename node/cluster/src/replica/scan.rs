@@ -1,15 +1,15 @@
-//! Pages of rows that a replica shows to listings; and, for the recorder, what it made of them.
+//! Serves pages of rows for listings, and records pages in the trace.
 
 use trellis_spec::layout::{Admitted, Partition};
 use trellis_spec::listing::Scanned;
-use trellis_spec::peer::{Answer, scanned_rows};
+use trellis_spec::peer::{CallReply, scanned_rows};
 use trellis_spec::register::Cell;
 use trellis_spec::row::{Row, RowKey};
-use trellis_spec::trace::{PageOf, PageStep, Reading, Record, Shape, Shown};
+use trellis_spec::trace::{FencingInput, PageOf, PageStep, Reading, Record, Shape};
 
 use super::Replica;
 use super::cells::Range;
-use super::fencing::{Refused, RequestContext};
+use super::fencing::{ReplicaError, RequestContext};
 use super::summary::Listable;
 use crate::common::keyspace::{CellsError, PartitionEpoch};
 use crate::trace::Recorder;
@@ -17,13 +17,13 @@ use crate::trace::Recorder;
 /// A longer page is not recorded.
 const RECORDED_ROWS_MAX: usize = 4_096;
 
-/// A page that is to be recorded. It exists from before the rows are read.
-pub(super) struct Sight<'a> {
+/// Records one page. It is created before the rows are read, to capture the durable log position at that time.
+pub(super) struct PageRecorder<'a> {
     recorder: &'a Recorder,
     durable: u64,
 }
 
-/// What was read, and what is said of it.
+/// A page as it was read, with the parameters of its request.
 pub(crate) struct Page<'a, V = Row> {
     pub from: &'a RowKey,
     pub limit: usize,
@@ -31,9 +31,15 @@ pub(crate) struct Page<'a, V = Row> {
     pub bound: Option<&'a RowKey>,
 }
 
-impl Sight<'_> {
-    /// The record of the page, but for what was said.
-    pub fn read<V: Shape>(&self, admitted: Admitted, shown: Shown, page: &Page<'_, V>, of: PageOf) -> Option<PageStep> {
+impl PageRecorder<'_> {
+    /// Builds the record of a page, without the reply. Returns `None` if the page is too long to record.
+    pub(super) fn read<V: Shape>(
+        &self,
+        admitted: Admitted,
+        shown: FencingInput,
+        page: &Page<'_, V>,
+        of: PageOf,
+    ) -> Option<PageStep> {
         let at = Reading {
             durable: self.durable,
             admitted,
@@ -43,22 +49,22 @@ impl Sight<'_> {
         is_short.then(|| PageStep::read(at, page.from.clone(), page.limit, page.cells, page.bound.cloned(), of))
     }
 
-    /// It was said.
-    pub fn told(&self, step: PageStep) {
+    /// Adds the record to the trace.
+    pub(super) fn record(&self, step: PageStep) {
         self.recorder.record(&Record::Page(step));
     }
 }
 
 impl Replica {
-    /// A page will be read. It is recorded, if anybody records, where this is among what is recorded.
-    pub(super) fn sight(&self, chosen_by: &[u8]) -> Option<Sight<'_>> {
+    /// Prepares to record a page, if tracing is enabled and its sample includes the key `chosen_by`.
+    pub(super) fn page_recorder(&self, chosen_by: &[u8]) -> Option<PageRecorder<'_>> {
         let recorder = self.recorder().filter(|recorder| recorder.wants(chosen_by))?;
         let durable = recorder.durable_so_far();
-        Some(Sight { recorder, durable })
+        Some(PageRecorder { recorder, durable })
     }
 
-    /// Rows of a range as they lie here, durable or not, for people to look at: no protocol may rest on them.
-    pub fn look(&self, partition: Partition, from: &[u8], to: &[u8], limit: usize) -> Result<Range, CellsError> {
+    /// The local rows of a range, durable or not. For diagnostics only: no protocol may depend on them.
+    pub fn scan_local(&self, partition: Partition, from: &[u8], to: &[u8], limit: usize) -> Result<Range, CellsError> {
         let Some(epoch) = self.epoch(partition) else {
             return Ok(Range {
                 cells: Vec::new(),
@@ -80,20 +86,20 @@ impl Replica {
         to: &RowKey,
         limit: u32,
         gate_key: Option<&[u8]>,
-    ) -> Result<Answer, Refused> {
-        let sight = self.sight(from);
+    ) -> Result<CallReply, ReplicaError> {
+        let page_recorder = self.page_recorder(from);
         let (_, admitted) = self.enter_for(at, from)?;
         let epoch = PartitionEpoch::of(&admitted);
         let limit = self.limits.scan_max_rows.min(limit as usize).max(1);
-        // The gate first: when it is closed, everything it ever let through is visible to the scan.
+        // Read the gate first: if it is closed, every write that it ever admitted is visible to the scan.
         let gate = self.gate(epoch, gate_key)?;
         let range = self
             .cells
             .scan_as::<V>(epoch, from, Some(to), limit, self.limits.scan_max_bytes)?;
-        // What was read after a fence must not be told to those whom it keeps out.
+        // Rows that were read after a newer view or fence took effect must not be sent under the older one.
         let (shown, admitted) = self.enter_for(at, from)?;
         self.check_row_fence(at, epoch, from)?;
-        let read = sight.as_ref().and_then(|sight| {
+        let read = page_recorder.as_ref().and_then(|page_recorder| {
             let page = Page {
                 from,
                 limit: limit + V::UNCOUNTED_MAX_ROWS,
@@ -106,17 +112,17 @@ impl Replica {
                 gate: gate.value,
                 told: Vec::new(),
             };
-            sight.read(admitted, shown, &page, of)
+            page_recorder.read(admitted, shown, &page, of)
         });
         let rows = scanned_rows(range.value.cells);
-        if let Some((sight, mut step)) = sight.zip(read) {
+        if let Some((page_recorder, mut step)) = page_recorder.zip(read) {
             if let PageOf::Scan { told, .. } = &mut step.of {
                 told.extend(rows.iter().map(|(_, held)| held.ballot));
             }
-            sight.told(step);
+            page_recorder.record(step);
         }
         self.durable(range.written_at.max(gate.written_at)).await?;
-        Ok(V::answer(Scanned {
+        Ok(V::into_reply(Scanned {
             rows,
             bound: range.value.bound,
             gate: gate.value,

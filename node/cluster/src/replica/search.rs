@@ -8,14 +8,14 @@ use trellis_env::seeded::NodeRules;
 use trellis_env::tags::table::{DISAGREEMENTS, HEADS};
 use trellis_s3api::object::Timestamp;
 use trellis_s3api::query::{Attributes, Filter};
-use trellis_spec::peer::Answer;
+use trellis_spec::peer::CallReply;
 use trellis_spec::register::{Accepted, Cell, Content};
 use trellis_spec::row::{Address, Object, Row, RowKey, successor};
 use trellis_spec::search::{Chunker, Hit, Request, Response, is_boundary};
 use trellis_storage::Position;
 
 use super::Replica;
-use super::fencing::{Refused, RequestContext};
+use super::fencing::{ReplicaError, RequestContext};
 use super::summary::{StoredObject, read_object, summarize};
 use crate::common::keyspace::{CellsError, PartitionEpoch, end_of, physical};
 use crate::wire::{DecodeError, decode};
@@ -36,7 +36,8 @@ type Head<'a> = StoredObject<'a, Vec<(&'a str, &'a str)>>;
 
 /// The rows of a range of object keys.
 struct Batch {
-    /// The object key and the encoded cell of each row, in key order. A current row precedes the null version of its key.
+    /// The object key and the encoded cell of each row, in key order. A current row precedes the null version of its
+    /// key.
     rows: Vec<(Bytes, Bytes)>,
     /// The keys whose current row does not agree with their version rows, in order.
     marks: Vec<(Bytes, Bytes)>,
@@ -70,9 +71,9 @@ struct Candidate<'a> {
 
 impl Replica {
     /// The chunks of a range, from its start up to the first limit that the scan reaches.
-    pub(super) async fn search(&self, at: RequestContext, request: &Request) -> Result<Answer, Refused> {
+    pub(super) async fn search(&self, at: RequestContext, request: &Request) -> Result<CallReply, ReplicaError> {
         let Ok(filter) = Filter::parse(&request.query) else {
-            return Ok(Answer::Failed);
+            return Ok(CallReply::Failed);
         };
         let range = &request.range;
         let gate_key = Address::gate(range.bucket, range.shard).key;
@@ -111,7 +112,7 @@ impl Replica {
         self.check_fence(at, epoch, range.bucket)?;
         self.durable(written_at).await?;
         let (chunks, gate) = (scan.chunker.finish(bound), gate.value.gate);
-        Ok(Answer::Searched(Response { chunks, gate }))
+        Ok(CallReply::Searched(Response { chunks, gate }))
     }
 
     /// Reads the tables in the same order as [`list_current`](Self::list_current).

@@ -1,4 +1,4 @@
-//! What peers ask of a node, in the order in which it is looked at.
+//! Dispatches the requests of peers. The order of the handlers determines which checks a request must pass.
 
 use std::sync::Arc;
 
@@ -7,29 +7,29 @@ use trellis_env::Boxed;
 use trellis_link::{Message, PeerId, Service, VERSION};
 use trellis_s3api::front::note_small_request;
 use trellis_spec::compatibility::Check;
-use trellis_spec::peer::{Answer, Envelope};
+use trellis_spec::peer::{CallReply, Envelope};
 
 use super::{Payload, Replica};
 use crate::wire::{decode, encode, readable_format};
 
 impl Replica {
-    /// Answers a request of a peer that reads formats up to `readable`.
-    async fn answer_peer(&self, from: PeerId, readable: u32, message: Message) -> Message {
-        if let Some(answer) = self
+    /// Serves a request of a peer that reads formats up to `readable`.
+    async fn serve_peer(&self, from: PeerId, readable: u32, message: Message) -> Message {
+        if let Some(reply) = self
             .standing
             .as_ref()
-            .and_then(|standing| standing.answer(from, &message))
+            .and_then(|standing| standing.serve(from, &message))
         {
-            return answer;
+            return reply;
         }
-        if let Some(answer) = self.answer_gossip(&message).await {
-            return answer;
+        if let Some(reply) = self.serve_gossip(&message).await {
+            return reply;
         }
-        if let Some(answer) = self.answer_inquiry(&message).await {
-            return answer;
+        if let Some(reply) = self.serve_inquiry(&message).await {
+            return reply;
         }
         let is_welcome = match &self.standing {
-            Some(standing) => standing.is_welcome_at(from).await,
+            Some(standing) => standing.is_accepted_by(from).await,
             None => true,
         };
         let known = self.layouts.now();
@@ -37,28 +37,28 @@ impl Replica {
         if is_excluded || !self.admits_format(readable, Check::Arrival) {
             return failure();
         }
-        if let Some(answer) = self.answer_usage(&message).await {
-            return answer;
+        if let Some(reply) = self.serve_usage(&message).await {
+            return reply;
         }
-        if let Some(answer) = self.answer_events(&message) {
-            return answer;
+        if let Some(reply) = self.serve_events(&message) {
+            return reply;
         }
-        if let Some(answer) = self.answer_listen(&message).await {
-            return answer;
+        if let Some(reply) = self.serve_listen(&message).await {
+            return reply;
         }
         note_small_request();
-        let (answer, body) = match decode::<Envelope>(&message.head) {
-            Ok(envelope) => self.answer(envelope, Payload::Received(message.body)).await,
+        let (reply, body) = match decode::<Envelope>(&message.head) {
+            Ok(envelope) => self.serve_call(envelope, Payload::Received(message.body)).await,
             Err(error) => {
                 tracing::warn!(?from, %error, "cannot decode a peer's request");
-                (Answer::Failed, Bytes::new())
+                (CallReply::Failed, Bytes::new())
             }
         };
         if !self.admits_format(readable, Check::Reply) {
             return failure();
         }
         Message {
-            head: encode(&answer),
+            head: encode(&reply),
             body,
         }
     }
@@ -66,16 +66,16 @@ impl Replica {
 
 fn failure() -> Message {
     Message {
-        head: encode(&Answer::Failed),
+        head: encode(&CallReply::Failed),
         body: Bytes::new(),
     }
 }
 
-/// Answers peers over links.
+/// Serves a replica over peer connections.
 pub struct ReplicaService(Arc<Replica>);
 
 impl ReplicaService {
-    /// The service of a node.
+    /// Creates the service for a replica.
     pub fn new(replica: Arc<Replica>) -> Self {
         ReplicaService(replica)
     }
@@ -88,6 +88,6 @@ impl Service for ReplicaService {
 
     fn serve_versioned(&self, from: PeerId, version: u16, message: Message) -> Boxed<'static, Message> {
         let replica = self.0.clone();
-        Box::pin(async move { replica.answer_peer(from, readable_format(version), message).await })
+        Box::pin(async move { replica.serve_peer(from, readable_format(version), message).await })
     }
 }

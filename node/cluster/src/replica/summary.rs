@@ -1,7 +1,7 @@
-//! What pages of listings are made of: heads of rows, or only what a client is shown of objects.
+//! The entries of listing pages: either the heads of rows, or summaries with the fields that an S3 listing returns.
 //!
-//! Most of what an object's row says is not shown in a listing. Where the rows of a page are objects, each is read only as
-//! far as a listing shows it, without a copy of the rest, and only that travels between nodes.
+//! A listing needs little of an object's row. For a summary, the row is therefore decoded only up to the last field
+//! needed, without copying the rest, and only the summary is sent between nodes.
 
 use std::fmt;
 
@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde::de::{Deserializer, MapAccess, Visitor};
 use trellis_s3api::checksum::{Algorithm, ChecksumKind};
 use trellis_spec::listing::Scanned;
-use trellis_spec::peer::{Answer, Call};
+use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::register::{Accepted, Cell, Content};
 use trellis_spec::row::{Object, Placement, Row, RowKey, Summary, VersionId};
 use trellis_spec::stamp::Stamp;
@@ -22,27 +22,27 @@ const CHECKSUM_PREFIX: &str = "x-amz-checksum-";
 const CHECKSUM_TYPE: &str = "x-amz-checksum-type";
 const STORAGE_CLASS: &str = "x-amz-storage-class";
 
-/// Checksums cover one of these.
+/// The kinds of checksum, indexed by their number in a summary.
 const KINDS: [ChecksumKind; 2] = [ChecksumKind::FullObject, ChecksumKind::Composite];
 
-/// What a page can be made of.
+/// The type of the entries in a page.
 pub trait Listable: Shape {
-    /// How many rows a page may have beside those that count.
+    /// The maximum number of rows in a page that do not count against its limit.
     const UNCOUNTED_MAX_ROWS: usize;
-    /// Whether it is one of the rows that a page was asked for.
+    /// Whether the row counts against the limit of a page.
     fn counts(cell: &Cell<Self>) -> bool;
-    /// How much it takes in a message, about.
+    /// The approximate size of the row in a message.
     fn bytes(cell: &Cell<Self>, stored: &[u8]) -> usize;
-    /// A row as it is stored.
+    /// Decodes a stored row.
     fn read(stored: &[u8]) -> Result<Cell<Self>, DecodeError>;
-    /// Nothing for a row that is no such thing.
+    /// Converts a row. Returns `None` if it is of another kind.
     fn of(row: Row) -> Option<Self>;
-    /// The question for a page, to a node that knows of summaries or does not.
+    /// The request for a page. `knows_summaries` is whether the receiver supports summaries.
     fn call(span: &Span, knows_summaries: bool) -> Call;
-    /// A page as it is sent.
-    fn answer(page: Scanned<RowKey, Self>) -> Answer;
-    /// The page in an answer, if there is one.
-    fn page(answer: Answer) -> Option<Scanned<RowKey, Self>>;
+    /// Wraps a page in a reply.
+    fn into_reply(page: Scanned<RowKey, Self>) -> CallReply;
+    /// Extracts the page from a reply, if it has one.
+    fn page(reply: CallReply) -> Option<Scanned<RowKey, Self>>;
 }
 
 impl Listable for Row {
@@ -66,22 +66,22 @@ impl Listable for Row {
 
     fn call(span: &Span, _: bool) -> Call {
         let (from, to, gate) = (span.from.clone(), span.to.clone(), span.gate.clone());
-        let limit = span.limit_of_one();
+        let limit = span.replica_limit();
         Call::Scan { from, to, limit, gate }
     }
 
-    fn answer(page: Scanned<RowKey, Self>) -> Answer {
-        Answer::Scanned(page)
+    fn into_reply(page: Scanned<RowKey, Self>) -> CallReply {
+        CallReply::Scanned(page)
     }
 
-    fn page(answer: Answer) -> Option<Scanned<RowKey, Self>> {
-        let Answer::Scanned(page) = answer else { return None };
+    fn page(reply: CallReply) -> Option<Scanned<RowKey, Self>> {
+        let CallReply::Scanned(page) = reply else { return None };
         Some(page)
     }
 }
 
 impl Listable for Summary {
-    /// Where much was deleted, each page passes over so many rows.
+    /// Lets each page skip many tombstones after a mass deletion.
     const UNCOUNTED_MAX_ROWS: usize = 16 << 10;
 
     fn counts(cell: &Cell<Self>) -> bool {
@@ -89,7 +89,7 @@ impl Listable for Summary {
     }
 
     fn bytes(cell: &Cell<Self>, _: &[u8]) -> usize {
-        /// Stamps and the identity of the operation.
+        /// The size of the stamps and the operation ID.
         const HELD_BYTES: usize = 40;
         live(cell).map_or(HELD_BYTES, |summary| 2 * HELD_BYTES + summary.etag.len())
     }
@@ -112,20 +112,20 @@ impl Listable for Summary {
             return Row::call(span, knows_summaries);
         }
         let (from, to, gate) = (span.from.clone(), span.to.clone(), span.gate.clone());
-        let limit = span.limit_of_one();
+        let limit = span.replica_limit();
         Call::Summarize { from, to, limit, gate }
     }
 
-    fn answer(page: Scanned<RowKey, Self>) -> Answer {
-        Answer::Summaries(page)
+    fn into_reply(page: Scanned<RowKey, Self>) -> CallReply {
+        CallReply::Summaries(page)
     }
 
-    fn page(answer: Answer) -> Option<Scanned<RowKey, Self>> {
-        if let Answer::Summaries(page) = answer {
+    fn page(reply: CallReply) -> Option<Scanned<RowKey, Self>> {
+        if let CallReply::Summaries(page) = reply {
             return Some(page);
         }
         // An older node sends the heads of the rows.
-        let Scanned { rows, bound, gate } = Row::page(answer)?;
+        let Scanned { rows, bound, gate } = Row::page(reply)?;
         let rows = rows
             .into_iter()
             .map(|(key, held)| Some((key, replaced(held, Summary::of)?)));
@@ -162,7 +162,7 @@ fn live(cell: &Cell<Summary>) -> Option<&Summary> {
     cell.accepted.as_ref()?.content.live()
 }
 
-/// The same with another value in the place of its own; nothing if there is none for it.
+/// Converts the value and keeps the ballot. Returns `None` if `replace` does.
 pub fn replaced<V, W>(held: Accepted<V>, replace: impl FnOnce(V) -> Option<W>) -> Option<Accepted<W>> {
     let content = match held.content {
         Content::Value(value) => Content::Value(replace(value)?),
@@ -176,7 +176,7 @@ pub fn replaced<V, W>(held: Accepted<V>, replace: impl FnOnce(V) -> Option<W>) -
     })
 }
 
-/// The algorithm and the kind of a checksum by the numbers that a summary has.
+/// Decodes the algorithm and the kind of a summary's checksum.
 pub fn checksum_of(summary: &Summary) -> Option<(Algorithm, ChecksumKind)> {
     let (algorithm, kind) = summary.checksum?;
     Some((
@@ -185,8 +185,7 @@ pub fn checksum_of(summary: &Summary) -> Option<(Algorithm, ChecksumKind)> {
     ))
 }
 
-/// A stored [`Row`] up to what a listing shows of it. The reader stops there, so what follows in an object's row need not
-/// be said here.
+/// The prefix of a stored [`Row`] that a listing needs. Decoding stops there, so later fields need not be declared.
 #[derive(Deserialize)]
 enum StoredRow<'a, H> {
     #[serde(borrow)]
@@ -207,7 +206,7 @@ enum StoredRow<'a, H> {
     Version(StoredVersion<'a, H>),
 }
 
-/// The same of a [`trellis_spec::version::Version`].
+/// The prefix of a stored [`trellis_spec::version::Version`].
 #[derive(Deserialize)]
 struct StoredVersion<'a, H> {
     _id: version::VersionId,
@@ -217,14 +216,14 @@ struct StoredVersion<'a, H> {
     body: Body<StoredObject<'a, H>>,
 }
 
-/// The same of a [`trellis_spec::row::Base`].
+/// The prefix of a stored [`trellis_spec::row::Base`].
 #[derive(Deserialize)]
 enum StoredBase<'a, H> {
     #[serde(borrow)]
     Object(StoredObject<'a, H>),
 }
 
-/// The same of an [`trellis_spec::row::Object`].
+/// The prefix of a stored [`trellis_spec::row::Object`].
 #[derive(Deserialize)]
 pub(super) struct StoredObject<'a, H> {
     _version: VersionId,
@@ -309,21 +308,21 @@ impl<'de> Visitor<'de> for HeadersVisitor {
 /// A range of rows to read.
 #[derive(Clone)]
 pub struct Span {
-    /// Where the rows live.
+    /// The placement of the rows.
     pub placement: Placement,
     /// The first key, inclusive.
     pub from: RowKey,
     /// The end, exclusive.
     pub to: RowKey,
-    /// At most so many rows.
+    /// The maximum number of rows.
     pub limit: usize,
     /// The gate of the rows.
     pub gate: Option<RowKey>,
 }
 
 impl Span {
-    /// At most so many rows are asked of one replica.
-    pub(crate) fn limit_of_one(&self) -> u32 {
+    /// The maximum number of rows to request from one replica.
+    pub(crate) fn replica_limit(&self) -> u32 {
         u32::try_from(self.limit).unwrap_or(u32::MAX)
     }
 }

@@ -1,4 +1,4 @@
-//! Tells a coordinator how much buckets hold at this replica.
+//! Reports the usage of buckets on this replica to a coordinator.
 
 use std::collections::BTreeMap;
 
@@ -11,35 +11,35 @@ use trellis_spec::layout::{LayoutMark, Partition, View};
 use trellis_spec::row::BucketId;
 
 use super::Replica;
-use super::fencing::{Refused, RequestContext};
-use super::tallies::Tally;
+use super::counters::UsageCounters;
+use super::fencing::{ReplicaError, RequestContext};
 use crate::common::keyspace::PartitionEpoch;
 use crate::wire::{decode, encode};
 
-/// What a node is asked.
+/// A query for the usage of buckets, grouped by partition.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Question {
+pub(crate) struct UsageRequest {
     pub newest: LayoutMark,
     pub partitions: Vec<(Partition, View, Vec<BucketId>)>,
 }
 
-/// What it says to each partition; nothing where it cannot tell.
-pub(crate) type Answers = Vec<Option<Vec<Tally>>>;
+/// The counters for each partition of a query; `None` if the replica cannot report them.
+pub(crate) type UsageReports = Vec<Option<Vec<UsageCounters>>>;
 
-/// The highest version among the fences of the queried shards, for each bucket that has any. If it is above that of the sender's
-/// shard map, the query has missed a shard. It is the body of the response, which earlier versions ignore.
+/// The highest version among the fences of the queried shards, for each bucket that has any. If it is above that of the
+/// sender's shard map, the query has missed a shard. It is the body of the response, which earlier versions ignore.
 pub(crate) type MapVersions = BTreeMap<BucketId, u64>;
 
 impl Replica {
-    /// Answers a question of a peer; nothing if the message is none.
-    pub(super) async fn answer_usage(&self, message: &Message) -> Option<Message> {
-        let question = decode(message.head.strip_prefix(&[USAGE])?);
-        let (answers, versions) = match question {
-            Ok(question) => self.tell_usage(&question).await,
+    /// Serves a peer's usage query. Returns `None` for any other message.
+    pub(super) async fn serve_usage(&self, message: &Message) -> Option<Message> {
+        let request = decode(message.head.strip_prefix(&[USAGE])?);
+        let (reports, versions) = match request {
+            Ok(request) => self.report_usage(&request).await,
             Err(_) => Default::default(),
         };
         Some(Message {
-            head: encode(&answers),
+            head: encode(&reports),
             body: if versions.is_empty() {
                 Bytes::new()
             } else {
@@ -48,17 +48,20 @@ impl Replica {
         })
     }
 
-    pub(crate) async fn tell_usage(&self, question: &Question) -> (Answers, MapVersions) {
-        let (mut answers, mut versions) = (Answers::with_capacity(question.partitions.len()), MapVersions::new());
-        for (partition, view, buckets) in &question.partitions {
-            let at = RequestContext::of_reader(*partition, *view, question.newest);
-            let told = self.usage_in(at, buckets, &mut versions).await;
-            answers.push(told.unwrap_or_else(|refused| {
+    pub(crate) async fn report_usage(&self, request: &UsageRequest) -> (UsageReports, MapVersions) {
+        let (mut reports, mut versions) = (
+            UsageReports::with_capacity(request.partitions.len()),
+            MapVersions::new(),
+        );
+        for (partition, view, buckets) in &request.partitions {
+            let at = RequestContext::of_reader(*partition, *view, request.newest);
+            let counters = self.usage_in(at, buckets, &mut versions).await;
+            reports.push(counters.unwrap_or_else(|refused| {
                 tracing::debug!(%refused, "rejected a bucket usage query");
                 None
             }));
         }
-        (answers, versions)
+        (reports, versions)
     }
 
     async fn usage_in(
@@ -66,30 +69,30 @@ impl Replica {
         at: RequestContext,
         buckets: &[BucketId],
         versions: &mut MapVersions,
-    ) -> Result<Option<Vec<Tally>>, Refused> {
-        let (epoch, told) = {
+    ) -> Result<Option<Vec<UsageCounters>>, ReplicaError> {
+        let (epoch, counters) = {
             let mut rows = self.cells.lock(at.partition);
             let epoch = PartitionEpoch::of(&self.enter(at)?);
-            (epoch, rows.tallies(epoch, buckets)?)
+            (epoch, rows.counters(epoch, buckets)?)
         };
-        let Some(mut told) = told else { return Ok(None) };
+        let Some(mut counters) = counters else { return Ok(None) };
         // A K2V item with a live value counts as an object.
-        for (tally, bucket) in told.value.iter_mut().zip(buckets) {
+        for (usage, bucket) in counters.value.iter_mut().zip(buckets) {
             if let Some(fence) = self.fence(epoch, *bucket)? {
                 let version = versions.entry(fence.bucket).or_default();
                 *version = fence.version.max(*version);
             }
             let items = self.item_sums(epoch, *bucket)?;
             let Totals { counts, digest } = items.value.totals;
-            *tally = tally.plus(Tally {
+            *usage = usage.plus(UsageCounters {
                 objects: counts.entries,
                 bytes: counts.bytes,
                 uploads: 0,
                 written_by: digest,
             });
-            told.written_at = told.written_at.max(items.written_at);
+            counters.written_at = counters.written_at.max(items.written_at);
         }
-        self.durable(told.written_at).await?;
-        Ok(Some(told.value))
+        self.durable(counters.written_at).await?;
+        Ok(Some(counters.value))
     }
 }

@@ -1,45 +1,46 @@
-//! All changes to rows go through this type, which holds the lock of their partition.
+//! All changes to rows, which are made under the lock of their partition.
 //!
-//! In the same step in which a change becomes visible, it comes into the sums that are kept of the epoch ([`Sums`]). So these
-//! never lag, and the holder of the lock may tell them.
+//! A change updates the epoch's running totals ([`EpochTotals`]) in the same step in which it becomes visible. The
+//! totals are therefore never stale, and the holder of the lock may report them.
 
 use std::collections::BTreeMap;
 use std::sync::RwLockWriteGuard;
 
 use bytes::Bytes;
 use trellis_env::tags::table::{DISAGREEMENTS, FLOORS, HEADS, INLINE_BODIES, TALLIES};
-use trellis_spec::digest::comparison::Summed;
+use trellis_spec::digest::comparison::DigestScope;
 use trellis_spec::local::Ledger;
 use trellis_spec::quorum::NodeId;
 use trellis_spec::register::{Cell, Fetch};
 use trellis_spec::row::{BlockName, Row, RowKey, VersionedKey};
 use trellis_spec::stamp::Stamp;
-use trellis_storage::{Batch, Change, Position, Room, Versioned, corrupt_key};
+use trellis_storage::{Batch, Change, Position, SpaceClass, Versioned, corrupt_key};
 
-use super::cells::{Cells, inline_is_apart, live_mut};
+use super::cells::{Cells, has_separate_body, live_mut};
 use super::corrupt::Ceilings;
-use super::deleted::Stretches;
+use super::counters::EpochCounters;
 use super::items::tables::ITEM_TABLES;
 use super::shards::sizes::Sizes;
-use super::sums::{Sum, Sums};
-use super::tallies::Counted;
+use super::tombstone_runs::RunCache;
+use super::totals::{EpochTotals, RowSum};
 use super::versions::loaded::mark_of;
-use crate::common::kept::Read;
 use crate::common::keyspace::{CellsError, PartitionEpoch, end_of, physical};
+use crate::common::running_total::ScanProgress;
 use crate::wire::{encode, format_for};
 
-/// Rows that are summed up at a time. Requests of clients do not wait for more.
-pub(super) const READ_ROWS: usize = 100;
+/// The number of rows in one step of a scan, which bounds the delay for clients.
+pub(super) const SCAN_STEP_ROWS: usize = 100;
 
-/// What is kept of the epochs of a partition. Most have one, and a map makes room for eleven: what is large is boxed.
+/// The in-memory state of the epochs under one lock. Large values are boxed, because there is usually one epoch and a
+/// map node has space for eleven.
 #[derive(Debug, Default)]
-pub struct Trees {
-    /// Of those whose rows were summed up.
-    sums: BTreeMap<PartitionEpoch, Box<Sums>>,
-    /// What their buckets hold, as far as somebody asked; nothing for those whose rows were not counted.
-    pub(super) counted: BTreeMap<PartitionEpoch, Option<Box<Counted>>>,
+pub struct PartitionState {
+    /// The running totals of the epochs whose scan has started.
+    totals: BTreeMap<PartitionEpoch, Box<EpochTotals>>,
+    /// The usage counters, loaded on demand; `None` for an epoch whose rows have not been counted.
+    pub(super) counted: BTreeMap<PartitionEpoch, Option<Box<EpochCounters>>>,
     /// The tombstones that listings skipped.
-    pub(super) deleted: BTreeMap<PartitionEpoch, Stretches>,
+    pub(super) tombstone_runs: BTreeMap<PartitionEpoch, RunCache>,
     pub(super) ceilings: Ceilings,
     /// The evidence for local reads.
     pub(super) ledgers: BTreeMap<PartitionEpoch, Box<Ledger>>,
@@ -74,15 +75,15 @@ impl<'a> Mark<'a> {
     }
 }
 
-/// See the module.
+/// Exclusive access to the rows of a partition.
 pub struct Writer<'a> {
     pub(super) cells: &'a Cells,
-    pub(super) trees: RwLockWriteGuard<'a, Trees>,
+    pub(super) state: RwLockWriteGuard<'a, PartitionState>,
 }
 
 impl<'a> Writer<'a> {
-    pub fn new(cells: &'a Cells, trees: RwLockWriteGuard<'a, Trees>) -> Self {
-        Writer { cells, trees }
+    pub fn new(cells: &'a Cells, state: RwLockWriteGuard<'a, PartitionState>) -> Self {
+        Writer { cells, state }
     }
 
     /// Replaces the row `before` by `after`.
@@ -92,7 +93,7 @@ impl<'a> Writer<'a> {
         key: &[u8],
         before: &Cell<Row>,
         mut after: Cell<Row>,
-        room: Room,
+        room: SpaceClass,
     ) -> Result<Position, CellsError> {
         let mut batch: Batch = Vec::with_capacity(2);
         self.stage(epoch, key, before, &mut after, &mut batch)?;
@@ -105,7 +106,7 @@ impl<'a> Writer<'a> {
         epoch: PartitionEpoch,
         mut changes: Vec<RowChange>,
         mark: Option<Mark<'_>>,
-        room: Room,
+        room: SpaceClass,
     ) -> Result<Position, CellsError> {
         let mut batch: Batch = Vec::with_capacity(6);
         for RowChange { key, before, after } in &mut changes {
@@ -147,14 +148,14 @@ impl<'a> Writer<'a> {
                 ));
             }
             // The sole replica has lost the body. An earlier one must not take its place.
-            None if !same_value && inline_is_apart(after) => {
+            None if !same_value && has_separate_body(after) => {
                 if body_digest(before) != body_digest(after) {
                     let body = physical(INLINE_BODIES, epoch, key);
                     batch.push((corrupt_key(&body), Change::Put(Bytes::new())));
                     batch.push((body, Change::Remove));
                 }
             }
-            None if !same_value && inline_is_apart(before) => {
+            None if !same_value && has_separate_body(before) => {
                 batch.push((physical(INLINE_BODIES, epoch, key), Change::Remove));
             }
             Some(_) | None => {}
@@ -169,7 +170,7 @@ impl<'a> Writer<'a> {
         epoch: PartitionEpoch,
         rows: &[Replaced<'_>],
         mut batch: Batch,
-        room: Room,
+        room: SpaceClass,
     ) -> Result<Position, CellsError> {
         let newest = rows
             .iter()
@@ -180,28 +181,28 @@ impl<'a> Writer<'a> {
             None => None,
         };
         for (key, before, after) in rows {
-            self.tally(epoch, key, before, after, &mut batch)?;
+            self.stage_counters(epoch, key, before, after, &mut batch)?;
         }
         let position = self.apply_counted(epoch, batch, room)?;
         for (key, before, after) in rows {
             self.stored_under(epoch, key, ceiling);
-            if let Some(ledger) = self.trees.ledgers.get_mut(&epoch)
+            if let Some(ledger) = self.state.ledgers.get_mut(&epoch)
                 && before.ballot() != after.ballot()
             {
                 ledger.record_change(key, after.ballot());
             }
-            self.sum_up(epoch, key, before, after, position);
+            self.update_totals(epoch, key, before, after, position);
         }
         Ok(position)
     }
 
     /// Applies a batch that includes changes of the counters.
-    fn apply_counted(&mut self, epoch: PartitionEpoch, batch: Batch, room: Room) -> Result<Position, CellsError> {
+    fn apply_counted(&mut self, epoch: PartitionEpoch, batch: Batch, room: SpaceClass) -> Result<Position, CellsError> {
         let applied = self.cells.rows.apply_within(batch, room);
         match &applied {
-            Ok(position) => self.tallied(epoch, *position),
-            // The numbers are read from the row store again, where they did not change.
-            Err(_) => drop(self.trees.counted.remove(&epoch)),
+            Ok(position) => self.counters_written(epoch, *position),
+            // The stored counters are unchanged, so load them again.
+            Err(_) => drop(self.state.counted.remove(&epoch)),
         }
         Ok(applied?)
     }
@@ -219,35 +220,35 @@ impl<'a> Writer<'a> {
                 loaded => loaded.map(|loaded| (loaded.value, false))?,
             };
             changes.push((physical(HEADS, epoch, key), Change::Remove));
-            if has_body || inline_is_apart(&before) {
+            if has_body || has_separate_body(&before) {
                 changes.push((physical(INLINE_BODIES, epoch, key), Change::Remove));
             }
             removed.push((key, before));
         }
         for (key, before) in &removed {
-            self.tally(epoch, key, before, &absent, &mut changes)?;
+            self.stage_counters(epoch, key, before, &absent, &mut changes)?;
         }
         // Only the last value of a counter is written.
         let changes: BTreeMap<Bytes, Change> = changes.into_iter().collect();
-        let position = self.apply_counted(epoch, changes.into_iter().collect(), Room::Upkeep)?;
+        let position = self.apply_counted(epoch, changes.into_iter().collect(), SpaceClass::Upkeep)?;
         for (key, before) in &removed {
-            self.sum_up(epoch, key, before, &absent, position);
+            self.update_totals(epoch, key, before, &absent, position);
         }
         Ok(())
     }
 
     /// The sizes of the shards in an epoch; `None` before its rows were read.
     pub(super) fn sizes(&self, epoch: PartitionEpoch) -> Option<Sizes> {
-        self.trees.sums.get(&epoch)?.sizes()
+        self.state.totals.get(&epoch)?.sizes()
     }
 
-    /// Raises the floor of the epoch.
+    /// Raises the purge watermark of the epoch.
     pub(crate) fn raise(&mut self, epoch: PartitionEpoch, floor: Stamp) -> Result<Position, CellsError> {
-        self.forget(epoch, &[], floor)
+        self.purge(epoch, &[], floor)
     }
 
-    /// Removes these tombstones and raises the floor of the epoch, all or nothing. Tombstones have no body.
-    pub fn forget<'k>(
+    /// Atomically removes these tombstones and raises the purge watermark of the epoch. Tombstones have no body.
+    pub fn purge<'k>(
         &mut self,
         epoch: PartitionEpoch,
         tombstones: &[&'k RowKey],
@@ -255,26 +256,26 @@ impl<'a> Writer<'a> {
     ) -> Result<Position, CellsError> {
         let load = |key: &&'k RowKey| Ok((*key, self.cells.load(epoch, key, Fetch::Head)?.value));
         let before: BTreeMap<&RowKey, Cell<Row>> = tombstones.iter().map(load).collect::<Result<_, CellsError>>()?;
-        let gone = |key: &&RowKey| (physical(HEADS, epoch, key), Change::Remove);
-        let mut batch: Batch = tombstones.iter().map(gone).collect();
+        let removal = |key: &&RowKey| (physical(HEADS, epoch, key), Change::Remove);
+        let mut batch: Batch = tombstones.iter().map(removal).collect();
         batch.push((physical(FLOORS, epoch, &[]), Change::Put(encode(&floor))));
-        let position = self.cells.rows.apply_within(batch, Room::Upkeep)?;
+        let position = self.cells.rows.apply_within(batch, SpaceClass::Upkeep)?;
         for (key, before) in before {
-            if let Some(ledger) = self.trees.ledgers.get_mut(&epoch) {
+            if let Some(ledger) = self.state.ledgers.get_mut(&epoch) {
                 ledger.record_purge(key);
             }
-            self.sum_up(epoch, key, &before, &Cell::default(), position);
+            self.update_totals(epoch, key, &before, &Cell::default(), position);
         }
         Ok(position)
     }
 
-    /// Removes at most `limit` rows of a partition's epoch for good, and its floor; says how many there were. Nobody will ask for
-    /// their digest.
+    /// Permanently removes at most `limit` rows from each table of an epoch, including its purge watermark, and returns
+    /// their number. The epoch's digests are discarded, because they are never requested again.
     pub fn clear(&mut self, epoch: PartitionEpoch, limit: usize) -> Result<usize, CellsError> {
-        self.trees.sums.remove(&epoch);
-        self.trees.ledgers.remove(&epoch);
-        self.trees.counted.remove(&epoch);
-        self.trees.deleted.remove(&epoch);
+        self.state.totals.remove(&epoch);
+        self.state.ledgers.remove(&epoch);
+        self.state.counted.remove(&epoch);
+        self.state.tombstone_runs.remove(&epoch);
         let mut removed = 0;
         for table in ITEM_TABLES
             .into_iter()
@@ -285,58 +286,71 @@ impl<'a> Writer<'a> {
             removed += found.len();
             let batch: Batch = found.into_iter().map(|key| (key, Change::Remove)).collect();
             if !batch.is_empty() {
-                self.cells.rows.apply_within(batch, Room::Upkeep)?;
+                self.cells.rows.apply_within(batch, SpaceClass::Upkeep)?;
             }
         }
         Ok(removed)
     }
 
-    /// Digest and totals of a partition's epoch of `me`. Nothing before they were read.
-    pub fn sum(&mut self, epoch: PartitionEpoch, summed: Summed, me: NodeId, now_us: u64) -> Option<Versioned<Sum>> {
-        let (sums, periods) = (self.trees.sums.get_mut(&epoch)?, self.cells.periods);
-        if sums.is_of_later(periods.compared_since(now_us)) {
-            self.trees.sums.remove(&epoch);
+    /// The digest and size that the node `me` reports for an epoch. `None` until the first scan has finished.
+    pub fn sum(
+        &mut self,
+        epoch: PartitionEpoch,
+        scope: DigestScope,
+        me: NodeId,
+        now_us: u64,
+    ) -> Option<Versioned<RowSum>> {
+        let (totals, periods) = (self.state.totals.get_mut(&epoch)?, self.cells.periods);
+        if totals.has_merged_since(periods.compared_since(now_us)) {
+            self.state.totals.remove(&epoch);
             return None;
         }
-        sums.merge_old_tombstones(periods.kept_since(now_us));
-        sums.sum(summed, me)
+        totals.merge_old_tombstones(periods.kept_since(now_us));
+        totals.sum(scope, me)
     }
 
-    /// What is kept of a partition's epoch says nothing any more: some of its rows cannot be read.
+    /// Discards the cached state of an epoch, because some of its rows are unreadable.
     pub(crate) fn distrust(&mut self, epoch: PartitionEpoch) {
-        self.trees.deleted.remove(&epoch);
-        self.trees.sums.remove(&epoch);
-        self.trees.ledgers.remove(&epoch);
+        self.state.tombstone_runs.remove(&epoch);
+        self.state.totals.remove(&epoch);
+        self.state.ledgers.remove(&epoch);
     }
 
-    /// From where on the next rows are read to sum them up.
+    /// The key at which the scan of an epoch continues.
     pub fn next(&self, epoch: PartitionEpoch) -> RowKey {
-        self.trees
-            .sums
+        self.state
+            .totals
             .get(&epoch)
-            .map_or_else(RowKey::new, |sums| sums.next().to_vec())
+            .map_or_else(RowKey::new, |totals| totals.next().to_vec())
     }
 
-    /// Reads some more rows of a partition's epoch, to sum them up: for the first time, or again.
-    pub fn read_on(&mut self, epoch: PartitionEpoch, now_us: u64) -> Result<Read, CellsError> {
+    /// Advances the scan that computes or verifies an epoch's totals by one step.
+    pub fn advance_scan(&mut self, epoch: PartitionEpoch, now_us: u64) -> Result<ScanProgress, CellsError> {
         let (cells, periods) = (self.cells, self.cells.periods);
-        let sums = self.trees.sums.entry(epoch).or_default();
-        let rows = cells.scan(epoch, sums.next(), None, READ_ROWS, usize::MAX)?;
-        let read = sums.take_in(rows, periods, periods.kept_since(now_us));
-        if let Some(found) = sums.tallies().filter(|_| read != Read::Some) {
-            // Where there is no room for a few numbers, they are counted another time.
-            let counted = self.counted_again(epoch, found);
+        let totals = self.state.totals.entry(epoch).or_default();
+        let rows = cells.scan(epoch, totals.next(), None, SCAN_STEP_ROWS, usize::MAX)?;
+        let read = totals.add_step(rows, periods, periods.kept_since(now_us));
+        if let Some(found) = totals.counters().filter(|_| read != ScanProgress::More) {
+            // If the disk is too full even for the counters, a later scan stores them.
+            let counted = self.apply_recount(epoch, found);
             counted.or_else(|error| if error.is_full() { Ok(()) } else { Err(error) })?;
         }
         Ok(read)
     }
 
-    fn sum_up(&mut self, epoch: PartitionEpoch, key: &[u8], before: &Cell<Row>, after: &Cell<Row>, at: Position) {
-        if let Some(deleted) = self.trees.deleted.get_mut(&epoch) {
-            deleted.change(key);
+    fn update_totals(
+        &mut self,
+        epoch: PartitionEpoch,
+        key: &[u8],
+        before: &Cell<Row>,
+        after: &Cell<Row>,
+        at: Position,
+    ) {
+        if let Some(tombstone_runs) = self.state.tombstone_runs.get_mut(&epoch) {
+            tombstone_runs.change(key);
         }
-        if let Some(sums) = self.trees.sums.get_mut(&epoch) {
-            sums.change(key, before, after, at);
+        if let Some(totals) = self.state.totals.get_mut(&epoch) {
+            totals.change(key, before, after, at);
         }
     }
 }

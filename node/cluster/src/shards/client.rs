@@ -8,17 +8,17 @@ use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_link::Lane;
 use trellis_spec::layout::LayoutVersion;
-use trellis_spec::peer::{Answer, Call};
+use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::{NodeId, ReplicaSets, Verdict, Vote};
 use trellis_spec::shard::{Cut, Fence, Header, Request, Response, ShardId, ShardMap};
 use trellis_spec::stamp::Stamp;
 
 use crate::coordinator::Coordinator;
-use crate::coordinator::quorum::poll::Told;
+use crate::coordinator::quorum::poll::Replies;
 use crate::coordinator::routing::place::{Place, Spread};
 use crate::coordinator::rows::operations::ClusterError;
 
-/// The search for a cut reads the metadata of a whole shard.
+/// The search for a cut reads the metadata of an entire shard.
 const CUT_TIMEOUT: Duration = Duration::from_secs(900);
 /// The number of shards whose sizes are requested concurrently.
 const CONCURRENT_SIZES: usize = 16;
@@ -37,7 +37,7 @@ pub struct ShardClient<'a> {
 /// The responses of at least a quorum, all under one view.
 pub(super) struct Responses {
     pub(super) sets: ReplicaSets,
-    pub(super) by_node: Told<Response>,
+    pub(super) by_node: Replies<Response>,
 }
 
 impl<'a> ShardClient<'a> {
@@ -106,7 +106,8 @@ impl<'a> ShardClient<'a> {
         stream::iter(sizes).buffered(CONCURRENT_SIZES).try_collect().await
     }
 
-    /// Asks one replica where to split the shard at `index`. Returns `None` if the shard has fewer than two keys.
+    /// Queries one replica for where to split the shard at `index`. Returns `None` if the shard has fewer than two
+    /// keys.
     #[boxed]
     pub async fn cut(&self, index: usize, upper_permille: u16) -> Result<Option<Cut>, ClusterError> {
         let (coordinator, shard) = (self.coordinator, self.map.shards()[index].id);
@@ -122,12 +123,12 @@ impl<'a> ShardClient<'a> {
                 upper_permille,
             };
             let call = coordinator.call_member(&place, node, Lane::Bulk, Call::Move(request));
-            let answer = tokio::select! {
+            let reply = tokio::select! {
                 biased;
-                answered = coordinator.env.timeout(CUT_TIMEOUT, call) => answered.ok(),
+                pending = coordinator.env.timeout(CUT_TIMEOUT, call) => pending.ok(),
                 () = self.until_absent(node) => None,
             };
-            if let Some((Answer::Move(Response::Cut(cut)), _)) = answer {
+            if let Some((CallReply::Move(Response::Cut(cut)), _)) = reply {
                 return Ok(cut);
             }
         }
@@ -184,32 +185,32 @@ impl<'a> ShardClient<'a> {
         }
     }
 
-    async fn send_at(self, place: &Place, request: &Request) -> Result<Told<Response>, ClusterError> {
+    async fn send_at(self, place: &Place, request: &Request) -> Result<Replies<Response>, ClusterError> {
         let (coordinator, members) = (self.coordinator, place.sets.members());
         let mut calls = FuturesUnordered::new();
         for &node in &members {
-            let answered = coordinator.call_member(place, node, Lane::Bulk, Call::Move(request.clone()));
-            calls.push(async move { (node, answered.await.0) });
+            let pending = coordinator.call_member(place, node, Lane::Bulk, Call::Move(request.clone()));
+            calls.push(async move { (node, pending.await.0) });
         }
-        let (mut responses, mut failure) = (Told::new(), ClusterError::Unreached);
+        let (mut responses, mut failure) = (Replies::new(), ClusterError::Unreached);
         while !is_quorum(&place.sets, |node| responses.contains_key(&node)) {
-            let (node, answer) = calls.next().await.ok_or(failure)?;
-            if let Answer::Move(response) = answer {
+            let (node, reply) = calls.next().await.ok_or(failure)?;
+            if let CallReply::Move(response) = reply {
                 responses.insert(node, response);
-            } else if answer == Answer::Full {
+            } else if reply == CallReply::Full {
                 failure = ClusterError::Full;
-            } else if matches!(answer, Answer::Resharded { .. }) || coordinator.moved(place).is_some() {
+            } else if matches!(reply, CallReply::Resharded { .. }) || coordinator.moved(place).is_some() {
                 return Err(ClusterError::Unreached);
             }
         }
-        // The other replicas get a moment too, or repairs would have to copy most rows to them.
+        // Waits briefly for the other replicas too, because repairs would otherwise have to copy most rows to them.
         let contact = &coordinator.replica.repairs().contact;
         let absent = contact.away(|node| members.contains(&node) && !responses.contains_key(&node));
-        let mut timeout = coordinator.patience(place);
+        let mut timeout = coordinator.straggler_timer(place);
         while calls.len() > absent.len() {
             tokio::select! {
                 biased;
-                Some((node, answer)) = calls.next() => if let Answer::Move(response) = answer {
+                Some((node, reply)) = calls.next() => if let CallReply::Move(response) = reply {
                     responses.insert(node, response);
                 },
                 () = &mut timeout => break,

@@ -15,7 +15,8 @@ use crate::inventory::workers::Worker;
 #[derive(Debug, Clone, Copy)]
 pub struct LocalBucket {
     pub id: BucketId,
-    /// Whether this node is the first reachable replica of that partition. Safety does not depend on it being the only one.
+    /// Whether this node is the first reachable replica of that partition. Safety does not depend on it being the only
+    /// one.
     pub is_planner: bool,
 }
 
@@ -75,7 +76,7 @@ async fn clean(coordinator: &Coordinator, epoch: PartitionEpoch) -> Result<(), C
     let replica = &coordinator.replica;
     for fence in replica.fences(epoch)? {
         if !replica.is_clean(epoch, &fence) {
-            let pause = || -> Boxed<'_, ()> { Box::pin(coordinator.rest(1)) };
+            let pause = || -> Boxed<'_, ()> { Box::pin(coordinator.throttle_steps(1)) };
             replica.remove_departed(epoch, &fence, pause).await?;
         }
     }

@@ -1,5 +1,5 @@
-//! The cluster's part in moving ranges between [shards](trellis_spec::shard). The store decides which ranges move, and changes
-//! the maps.
+//! The cluster's part in moving ranges between [shards](trellis_spec::shard). The store decides which ranges move, and
+//! changes the maps.
 
 mod client;
 mod local;

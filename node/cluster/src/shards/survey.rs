@@ -9,14 +9,14 @@ use trellis_link::Lane;
 use trellis_spec::gate::GateState;
 use trellis_spec::layout::{Layout, Partition};
 use trellis_spec::listing::Scanned;
-use trellis_spec::peer::{Answer, Call, scanned_rows};
+use trellis_spec::peer::{Call, CallReply, scanned_rows};
 use trellis_spec::register::Accepted;
 use trellis_spec::row::{Address, BucketId, Row, RowKey};
 use trellis_spec::shard::{Fence, ShardId};
 
 use super::client::is_quorum;
 use crate::coordinator::Coordinator;
-use crate::coordinator::quorum::poll::Told;
+use crate::coordinator::quorum::poll::Replies;
 use crate::coordinator::routing::place::Spread;
 use crate::inventory::recovery::RecoveryStage;
 
@@ -108,12 +108,15 @@ async fn read_partition(
             gate: None,
         };
         let requests: Vec<_> = members.iter().map(|node| (*node, scan.clone())).collect();
-        let page_in = |answer| {
-            let Answer::Scanned(page) = answer else { return None };
+        let page_in = |response| {
+            let CallReply::Scanned(page) = response else {
+                return None;
+            };
             Some(page)
         };
-        let has_quorum = |pages: &Told<Scanned<RowKey, Row>>| is_quorum(&place.sets, |node| pages.contains_key(&node));
-        let is_complete = |pages: &Told<Scanned<RowKey, Row>>| {
+        let has_quorum =
+            |pages: &Replies<Scanned<RowKey, Row>>| is_quorum(&place.sets, |node| pages.contains_key(&node));
+        let is_complete = |pages: &Replies<Scanned<RowKey, Row>>| {
             let absent = coordinator
                 .replica
                 .repairs()
@@ -136,8 +139,9 @@ async fn read_partition(
             rows.extend(page.rows);
             bounds.extend(page.bound);
         }
-        // A replica that its peers do not trust yet returns no page. One with a corrupt row is repaired from the others.
-        if let Ok(own) = coordinator.replica.look(partition, &from, END_KEY, usize::MAX) {
+        // A replica that its peers do not trust yet returns no page. One with a corrupt row is repaired from the
+        // others.
+        if let Ok(own) = coordinator.replica.scan_local(partition, &from, END_KEY, usize::MAX) {
             rows.extend(scanned_rows(own.cells));
             bounds.extend(own.bound);
         }

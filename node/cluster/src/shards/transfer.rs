@@ -1,7 +1,7 @@
 //! Copies the rows of a moving range from its source to its destination, page by page.
 //!
-//! The source sends metadata only. The destination reports which inline bodies it lacks, so a pass over rows that have been
-//! copied before is cheap.
+//! The source sends metadata only. The destination reports which inline bodies it lacks, so a pass over rows that have
+//! been copied before is cheap.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_link::Lane;
 use trellis_spec::layout::Pulled;
-use trellis_spec::peer::{Answer, Call};
+use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::NodeId;
 use trellis_spec::register::{Accepted, SettleOutcome};
 use trellis_spec::row::{Row, RowKey};
@@ -27,8 +27,8 @@ use crate::common::amount::Amount;
 use crate::coordinator::Contention;
 use crate::coordinator::routing::place::Spread;
 use crate::coordinator::rows::operations::ClusterError;
+use crate::replica::counters::UsageCounters;
 use crate::replica::shards::sizes::row_size;
-use crate::replica::tallies::Tally;
 use crate::wire::encode;
 
 /// A message has rows of at most this total size, or a single row.
@@ -65,7 +65,8 @@ struct Offered {
 }
 
 impl ShardClient<'_> {
-    /// Transfers the range, and reports each page to `progress`. Returns the usage of the rows that were settled already.
+    /// Transfers the range, and reports each page to `progress`. Returns the usage of the rows that were settled
+    /// already.
     #[boxed]
     pub async fn transfer(
         &self,
@@ -73,7 +74,7 @@ impl ShardClient<'_> {
         pass: Pass,
         progress: &(dyn Fn(Amount) + Sync),
     ) -> Result<Usage, ClusterError> {
-        let mut tally = Tally::default();
+        let mut tally = UsageCounters::default();
         for table in TABLES {
             let (mut from, to) = row_range(table, moving.source, &moving.keys);
             loop {
@@ -81,7 +82,7 @@ impl ShardClient<'_> {
                 let holders = self.coordinator.nearest_first(pages.into_keys().collect());
                 let mut amount = Amount::default();
                 for (key, held) in &page.copies {
-                    tally = tally.plus(Tally::of(key, Some(held)));
+                    tally = tally.plus(UsageCounters::of(key, Some(held)));
                     (amount.rows, amount.bytes) = (amount.rows + 1, amount.bytes + row_size(key, Some(held)));
                 }
                 page.unsettled.extend(self.copy(moving, page.copies, &holders).await?);
@@ -95,7 +96,7 @@ impl ShardClient<'_> {
                     Some(bound) => from = bound,
                     None => break,
                 }
-                self.coordinator.rest(1).await;
+                self.coordinator.throttle_steps(1).await;
             }
         }
         Ok(Usage {
@@ -120,8 +121,8 @@ impl ShardClient<'_> {
         Ok(found.into_iter().min())
     }
 
-    /// Copies the newest value that any replica reports for each row of a frozen range, unless the owner has a newer one. Such rows
-    /// cannot be settled, because no map routes requests to both shards.
+    /// Copies the newest value that any replica reports for each row of a frozen range, unless the owner has a newer
+    /// one. Such rows cannot be settled, because no map routes requests to both shards.
     #[boxed]
     pub async fn merge(&self, merge: &Merge) -> Result<(), ClusterError> {
         let moving = &Move {
@@ -205,7 +206,7 @@ impl ShardClient<'_> {
         mut missing: Vec<SourceRow>,
         holders: &[NodeId],
     ) -> Result<Vec<Unsettled>, ClusterError> {
-        let mut whole = Vec::with_capacity(missing.len());
+        let mut complete = Vec::with_capacity(missing.len());
         for &node in holders {
             if missing.is_empty() {
                 break;
@@ -215,16 +216,16 @@ impl ShardClient<'_> {
                 // The row may have been replaced since it was pulled.
                 let is_same = |found: &Accepted<Row>| (found.ballot, found.op) == (head.ballot, head.op);
                 match fetched.next().flatten().filter(is_same) {
-                    Some(found) => whole.push((key, found)),
+                    Some(found) => complete.push((key, found)),
                     None => missing.push((key, head)),
                 }
             }
         }
-        if !whole.is_empty() {
-            let offered = self.offer(moving, whole).await?.into_iter();
+        if !complete.is_empty() {
+            let offered = self.offer(moving, complete).await?.into_iter();
             missing.extend(offered.filter(|offered| !offered.is_copied).map(|offered| offered.row));
         }
-        self.coordinator.rest(1).await;
+        self.coordinator.throttle_steps(1).await;
         Ok(missing.into_iter().map(to_settle).collect())
     }
 
@@ -236,7 +237,7 @@ impl ShardClient<'_> {
         let call = coordinator.call_member(&place, node, Lane::Bulk, Call::Move(request));
         let timeout = Duration::from_millis(coordinator.limits.block_deadline_ms);
         match coordinator.env.timeout(timeout, call).await {
-            Ok((Answer::Move(Response::Rows(rows)), _)) => rows,
+            Ok((CallReply::Move(Response::Rows(rows)), _)) => rows,
             Ok(_) | Err(_) => Vec::new(),
         }
     }

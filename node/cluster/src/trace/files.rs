@@ -1,4 +1,4 @@
-//! Files of a trace: parts of bounded size in one folder, the oldest of which make room for new ones.
+//! Writes a trace as a series of files (*parts*) of bounded size, and deletes the oldest ones to make room.
 
 use std::ffi::OsStr;
 use std::fs::{File, OpenOptions};
@@ -11,45 +11,45 @@ use std::time::Duration;
 
 use trellis_spec::quorum::NodeId;
 
-use super::queue::Handed;
+use super::queue::Drained;
 use super::recorder::{Recorder, count};
 
-/// What all files of a node may take together unless something else is said.
+/// The default limit on the total size of a node's trace files.
 pub const TRACE_MAX_BYTES: u64 = 1 << 30;
-/// Of a hundred rows, so many are recorded unless something else is said: that keeps the cost below five percent.
+/// The default percentage of rows that are traced. It keeps the overhead below 5%.
 pub const TRACE_PERCENT: u8 = 3;
-/// They are removed one by one, so there must be some.
+/// The number of parts into which the size limit is divided. Space is reclaimed one part at a time.
 const PARTS: u64 = 8;
-/// What is recorded is written to a file after so long at most.
+/// The maximum delay before a record is written to a file.
 const WRITE_INTERVAL_MS: u64 = 200;
-/// What waits for the thread that writes it.
+/// The size limit of the records that wait for the writer thread.
 pub const WAITING_MAX_BYTES: usize = 1 << 20;
-/// How the names of files end.
-const ENDING: &str = "trace";
+/// The extension of trace files.
+const EXTENSION: &str = "trace";
 
-/// Where a node writes its trace.
+/// The location and limits of a node's trace.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TraceSettings {
-    /// The folder; nodes may share it.
+    /// The directory, which several nodes may share.
     pub folder: PathBuf,
-    /// What all files of this node may take together.
+    /// The limit on the total size of this node's files.
     pub max_bytes: u64,
-    /// How many of a hundred rows are recorded. A row is recorded by all nodes or none.
+    /// The percentage of rows that are traced. A row is traced by all nodes or by none.
     pub percent: u8,
 }
 
-/// The thread that writes a trace. Dropping it writes what was recorded and ends it, as a crash would; it never says
-/// that the node stopped in order.
+/// The thread that writes a trace. Dropping it flushes the pending records and stops the thread, but omits the record
+/// of a clean shutdown, so the trace looks like that of a crash.
 pub struct TraceFiles {
     recorder: Arc<Recorder>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl TraceFiles {
-    /// Begins to write the trace of a node in this life, which no other life of it has.
+    /// Starts writing a node's trace. `life` must be unique among the node's incarnations.
     pub fn start(node: NodeId, life: u64, settings: &TraceSettings) -> io::Result<Self> {
         let recorder = Recorder::new(node, life, WAITING_MAX_BYTES, settings.percent);
-        let mut parts = Parts::open(recorder.clone(), settings)?;
+        let mut parts = PartWriter::open(recorder.clone(), settings)?;
         let write = move || while parts.write_some() {};
         let thread = std::thread::Builder::new().name("trace".to_owned()).spawn(write)?;
         Ok(TraceFiles {
@@ -58,12 +58,12 @@ impl TraceFiles {
         })
     }
 
-    /// Who takes the records.
+    /// The recorder whose records are written.
     pub fn recorder(&self) -> Arc<Recorder> {
         self.recorder.clone()
     }
 
-    /// Writes the end of a trace from which nothing is missing.
+    /// Ends the trace with the record of a clean shutdown.
     pub fn close(self) {
         self.recorder.close();
     }
@@ -78,27 +78,27 @@ impl Drop for TraceFiles {
     }
 }
 
-/// The parts of one node.
-pub struct Parts {
+/// Writes and rotates the trace files of one node.
+pub struct PartWriter {
     recorder: Arc<Recorder>,
     folder: PathBuf,
     max_bytes: u64,
-    /// The number in the name of the next file; it goes on where the node's last life left off.
+    /// The number in the name of the next file. It continues from the node's previous incarnation.
     next_number: u64,
     pub part: u32,
-    /// The part that is being written, and what was written behind its opening.
+    /// The current file, and the number of bytes written after its header.
     pub open: Option<(File, u64)>,
-    /// Records that could not be written since the last that could.
+    /// The number of records that were lost since the last successful write.
     pub lost: u64,
     is_failing: bool,
-    /// For what is recorded while something is written.
+    /// The buffer that collects new records during the next write.
     spare: Vec<u8>,
 }
 
-impl Parts {
+impl PartWriter {
     pub fn open(recorder: Arc<Recorder>, settings: &TraceSettings) -> io::Result<Self> {
         std::fs::create_dir_all(&settings.folder)?;
-        let mut parts = Parts {
+        let mut parts = PartWriter {
             recorder,
             folder: settings.folder.clone(),
             max_bytes: settings.max_bytes,
@@ -109,29 +109,29 @@ impl Parts {
             is_failing: false,
             spare: Vec::new(),
         };
-        parts.next_number = parts.present()?.last().map_or(1, |(number, ..)| number + 1);
-        parts.begin()?;
+        parts.next_number = parts.existing()?.last().map_or(1, |(number, ..)| number + 1);
+        parts.start_part()?;
         Ok(parts)
     }
 
-    /// Writes what there is; whether there will be more.
+    /// Waits for records and writes them. Returns whether more can follow.
     pub fn write_some(&mut self) -> bool {
-        let (most, spare) = (
+        let (timeout, spare) = (
             Duration::from_millis(WRITE_INTERVAL_MS),
             std::mem::take(&mut self.spare),
         );
-        let Handed {
+        let Drained {
             mut frames,
             lost,
             is_last,
-        } = self.recorder.queue.take_after(most, spare);
+        } = self.recorder.queue.take_after(timeout, spare);
         let recorded = frames.len();
         if lost > 0 {
-            frames = self.recorder.going_on(frames, lost);
+            frames = self.recorder.append_preamble(frames, lost);
         }
         if let Err(error) = self.write(&frames) {
             self.lost += count(&frames[..recorded]) + lost;
-            // What the file ends with is not known; the next part says where it goes on.
+            // The file may end with a partial record, so the trace resumes in a new part.
             self.open = None;
             if !self.is_failing {
                 tracing::warn!(folder = %self.folder.display(), %error, "cannot write the trace; it will have a gap");
@@ -150,7 +150,7 @@ impl Parts {
         let length = frames.len() as u64;
         let has_room = |(_, written): &(File, u64)| written + length <= self.max_bytes / PARTS;
         if !self.open.as_ref().is_some_and(has_room) {
-            self.begin()?;
+            self.start_part()?;
         }
         let (file, written) = self.open.as_mut().ok_or(io::ErrorKind::NotFound)?;
         file.write_all(frames)?;
@@ -159,33 +159,34 @@ impl Parts {
         Ok(())
     }
 
-    /// Begins a part, and makes room for it.
-    pub fn begin(&mut self) -> io::Result<()> {
+    /// Starts a new part, after deleting old parts to make room for it.
+    pub fn start_part(&mut self) -> io::Result<()> {
         self.open = None;
         let opening = self.opening();
         let room = self.max_bytes / PARTS + opening.len() as u64;
-        let mut present = self.present()?;
-        let mut total: u64 = present.iter().map(|(_, _, length)| length).sum();
-        present.reverse();
+        let mut existing = self.existing()?;
+        let mut total: u64 = existing.iter().map(|(_, _, length)| length).sum();
+        existing.reverse();
         while total + room > self.max_bytes
-            && let Some((_, path, length)) = present.pop()
+            && let Some((_, path, length)) = existing.pop()
         {
             std::fs::remove_file(path)?;
             total -= length;
         }
         let path = self.folder.join(name(self.recorder.node(), self.next_number));
-        // It holds names and metadata of objects.
+        // Only the owner may read the file, because it contains object names and metadata.
         let mut file = OpenOptions::new()
             .write(true)
             .create_new(true)
             .mode(0o600)
             .open(&path)?;
         if let Err(error) = file.write_all(&opening) {
-            // The next try takes the same name.
+            // The next attempt uses the same name.
             std::fs::remove_file(path)?;
             return Err(error);
         }
-        // The opening takes no room from what follows: else one that is as long as a part would make a part of each write.
+        // The header does not count towards the size limit. Otherwise, a very long header would start a new part on
+        // every write.
         self.open = Some((file, 0));
         self.lost = 0;
         self.next_number += 1;
@@ -193,36 +194,36 @@ impl Parts {
         Ok(())
     }
 
-    /// How the next part begins.
+    /// The header of the next part.
     fn opening(&self) -> Vec<u8> {
         let opening = self.recorder.opening(self.part);
         match self.part {
             0 => opening,
-            _ => self.recorder.going_on(opening, self.lost),
+            _ => self.recorder.append_preamble(opening, self.lost),
         }
     }
 
-    /// The node's files with their numbers and lengths, oldest first.
-    fn present(&self) -> io::Result<Vec<(u64, PathBuf, u64)>> {
-        let mut present = Vec::new();
+    /// The number, path and size of each of the node's files, oldest first.
+    fn existing(&self) -> io::Result<Vec<(u64, PathBuf, u64)>> {
+        let mut existing = Vec::new();
         for entry in std::fs::read_dir(&self.folder)? {
             let entry = entry?;
             if let Some(number) = number(&entry.path(), self.recorder.node()) {
-                present.push((number, entry.path(), entry.metadata()?.len()));
+                existing.push((number, entry.path(), entry.metadata()?.len()));
             }
         }
-        present.sort();
-        Ok(present)
+        existing.sort();
+        Ok(existing)
     }
 }
 
 pub fn name(node: NodeId, number: u64) -> String {
-    format!("{:016x}-{number:010}.{ENDING}", node.0)
+    format!("{:016x}-{number:010}.{EXTENSION}", node.0)
 }
 
-/// The number in the name of a node's file.
+/// The number in a file's name, if it is a trace file of the node `of`.
 pub fn number(path: &Path, of: NodeId) -> Option<u64> {
-    let is_ours = path.extension() == Some(OsStr::new(ENDING));
+    let is_ours = path.extension() == Some(OsStr::new(EXTENSION));
     let (node, number) = path.file_stem().filter(|_| is_ours)?.to_str()?.split_once('-')?;
     (u64::from_str_radix(node, 16) == Ok(of.0)).then(|| number.parse().ok())?
 }

@@ -1,7 +1,7 @@
-//! Traces: what the machines of this node were told and what they said, written down for `trellis-model replay`.
+//! Traces: the inputs and actions of this node's state machines, recorded for `trellis-model replay`.
 //!
-//! A [`Recorder`] takes records from the driver into memory and never makes it wait: a record that finds no room is
-//! counted, and the next one says how many are missing. [`TraceFiles`] is the thread that brings them to files.
+//! A [`Recorder`] buffers records in memory, and never blocks its caller. If the buffer is full, records are dropped,
+//! and the trace states how many are missing. [`TraceFiles`] is the thread that writes the buffer to files.
 
 pub mod files;
 pub mod queue;

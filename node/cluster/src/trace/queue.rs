@@ -1,41 +1,41 @@
-//! What was recorded and waits for the thread that writes it.
+//! The buffer between the threads that record and the thread that writes the trace.
 //!
-//! Nobody who records waits for that thread: what finds no room is left out and counted.
+//! Recording never waits for the writer. Records that do not fit are dropped and counted.
 
 use std::time::Duration;
 
 use crate::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
-/// When so much waits, the thread is woken before its time.
+/// The writer is woken early once this many bytes are buffered.
 pub(super) const WAKE_BYTES: usize = 64 << 10;
 
-/// See the module.
+/// A bounded buffer of encoded records, with many producers and one consumer.
 pub struct Queue {
     max_bytes: usize,
-    waiting: Mutex<Waiting>,
+    waiting: Mutex<Buffer>,
     woken: Condvar,
 }
 
 #[derive(Default)]
-struct Waiting {
-    /// Whole frames.
+struct Buffer {
+    /// Complete frames.
     frames: Vec<u8>,
-    /// Records that found no room behind these; there is none until they are taken.
+    /// The number of records dropped after `frames`. All further records are dropped until the buffer is drained.
     lost: u64,
-    is_over: bool,
+    is_ended: bool,
 }
 
-/// What is handed over.
-pub(super) struct Handed {
+/// The contents of the buffer at the time it was drained.
+pub(super) struct Drained {
     pub(super) frames: Vec<u8>,
-    /// So many records are missing behind them.
+    /// The number of records that were dropped after `frames`.
     pub(super) lost: u64,
-    /// Nothing will come after it.
+    /// Whether the trace has ended.
     pub(super) is_last: bool,
 }
 
 impl Queue {
-    /// One that takes no more frames once those that wait are longer than this.
+    /// Creates a queue that drops frames while more than `max_bytes` are buffered.
     pub(super) fn new(max_bytes: usize) -> Self {
         Queue {
             max_bytes,
@@ -44,43 +44,47 @@ impl Queue {
         }
     }
 
-    /// Whether a record finds room. If not, it is counted, and need not be made.
+    /// Whether a record would be accepted. If the buffer is full, the record is counted as lost, and need not be
+    /// encoded.
     pub(super) fn has_room(&self) -> bool {
         let mut waiting = self.waiting();
         let is_full = self.is_full(&waiting);
-        waiting.lost += u64::from(is_full && !waiting.is_over);
-        !is_full && !waiting.is_over
+        waiting.lost += u64::from(is_full && !waiting.is_ended);
+        !is_full && !waiting.is_ended
     }
 
-    /// Takes the frame of a record, or counts it if there is no room.
+    /// Appends a record's frame, or counts it as lost if the buffer is full.
     pub(super) fn append(&self, frame: &[u8]) {
         self.add(&mut self.waiting(), frame);
     }
 
-    /// Takes no more, but for this last frame if there is one.
+    /// Appends the final frame, if any, and ignores all later ones.
     pub(super) fn end(&self, last: Option<&[u8]>) {
         let mut waiting = self.waiting();
         last.into_iter().for_each(|last| self.add(&mut waiting, last));
-        waiting.is_over = true;
+        waiting.is_ended = true;
         drop(waiting);
         self.woken.notify_all();
     }
 
-    /// Hands over what is there.
-    pub(super) fn take(&self) -> Handed {
-        hand_over(&mut self.waiting(), Vec::new())
+    /// Drains the buffer.
+    pub(super) fn take(&self) -> Drained {
+        drain(&mut self.waiting(), Vec::new())
     }
 
-    /// The same, once there is enough to be worth a write or this much time has passed. `room` takes what comes next.
-    pub(super) fn take_after(&self, most: Duration, room: Vec<u8>) -> Handed {
-        let is_little = |waiting: &mut Waiting| waiting.frames.len() < WAKE_BYTES && !waiting.is_over;
-        let waited = self.woken.wait_timeout_while(self.waiting(), most, is_little);
+    /// Drains the buffer once there is enough data to write, the trace has ended, or `timeout` has passed. `spare`
+    /// becomes the new buffer.
+    pub(super) fn take_after(&self, timeout: Duration, spare: Vec<u8>) -> Drained {
+        let is_below_threshold = |waiting: &mut Buffer| waiting.frames.len() < WAKE_BYTES && !waiting.is_ended;
+        let waited = self
+            .woken
+            .wait_timeout_while(self.waiting(), timeout, is_below_threshold);
         let (mut waiting, _) = waited.unwrap_or_else(PoisonError::into_inner);
-        hand_over(&mut waiting, room)
+        drain(&mut waiting, spare)
     }
 
-    fn add(&self, waiting: &mut Waiting, frame: &[u8]) {
-        if waiting.is_over {
+    fn add(&self, waiting: &mut Buffer, frame: &[u8]) {
+        if waiting.is_ended {
             return;
         }
         if self.is_full(waiting) {
@@ -94,20 +98,20 @@ impl Queue {
         }
     }
 
-    fn is_full(&self, waiting: &Waiting) -> bool {
+    fn is_full(&self, waiting: &Buffer) -> bool {
         waiting.frames.len() > self.max_bytes
     }
 
-    fn waiting(&self) -> MutexGuard<'_, Waiting> {
-        // Nothing in it can be half done.
+    fn waiting(&self) -> MutexGuard<'_, Buffer> {
+        // A panic cannot leave the buffer inconsistent.
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-fn hand_over(waiting: &mut Waiting, room: Vec<u8>) -> Handed {
-    Handed {
-        frames: std::mem::replace(&mut waiting.frames, room),
+fn drain(waiting: &mut Buffer, spare: Vec<u8>) -> Drained {
+    Drained {
+        frames: std::mem::replace(&mut waiting.frames, spare),
         lost: std::mem::take(&mut waiting.lost),
-        is_last: waiting.is_over,
+        is_last: waiting.is_ended,
     }
 }

@@ -1,4 +1,4 @@
-//! Records on their way from the driver to a file.
+//! Encodes and buffers trace records. Each record is framed with its length, as four little-endian bytes.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -7,35 +7,35 @@ use trellis_spec::peer::StoredRow;
 use trellis_spec::quorum::NodeId;
 use trellis_spec::register::{Request, Served};
 use trellis_spec::row::Row;
-use trellis_spec::trace::{Aftermath, Circumstances, MAGIC, Opened, Record, Replacement, RowStep, Sink};
+use trellis_spec::trace::{MAGIC, Opened, Record, Replacement, RowCommit, RowContext, RowStep, Sink};
 
 use serde::Serialize;
 use trellis_storage::Position;
 
 use super::queue::Queue;
 
-/// What a record takes as a rule.
+/// The initial capacity of a record's buffer, which is enough for most records.
 const RECORD_BYTES: usize = 768;
 
-/// Takes the records of one life of a node.
+/// Collects the trace records of one incarnation of a node.
 pub struct Recorder {
     node: NodeId,
     life: u64,
-    /// How many of a hundred rows are recorded.
+    /// The percentage of rows that are traced.
     percent: u8,
     pub(super) queue: Queue,
-    /// Every change up to this position is durable, by what the log told those who waited.
+    /// The highest log position that has been reported as durable.
     durable: AtomicU64,
-    /// What a trace goes on with where it has a gap, and at the beginning of each later part: what came before it may be
-    /// gone.
+    /// Produces the record with which the trace resumes after a gap. It also starts every part but the first, because
+    /// earlier parts may be deleted.
     preamble: OnceLock<Preamble>,
 }
 
 type Preamble = Box<dyn Fn() -> Option<Record> + Send + Sync>;
 
 impl Recorder {
-    /// The recorder of a node in a life of this number, which no other life of it has. Records that nobody has taken yet
-    /// may wait up to this length; what comes on top of that is left out. Of a hundred rows, `percent` are recorded.
+    /// Creates a recorder that traces `percent` percent of the rows. `life` must be unique among the node's
+    /// incarnations. Records are dropped while more than `waiting_max_bytes` are buffered.
     pub fn new(node: NodeId, life: u64, waiting_max_bytes: usize, percent: u8) -> Arc<Self> {
         Arc::new(Recorder {
             node,
@@ -47,12 +47,12 @@ impl Recorder {
         })
     }
 
-    /// Whose records these are.
+    /// The node that is traced.
     pub(super) fn node(&self) -> NodeId {
         self.node
     }
 
-    /// How the file of a part begins.
+    /// The header of a part's file.
     pub fn opening(&self, part: u32) -> Vec<u8> {
         let opened = Opened {
             node: self.node,
@@ -62,46 +62,46 @@ impl Recorder {
         frame(MAGIC.to_vec(), &Record::Opened(opened))
     }
 
-    /// `frames`, behind which so many records are missing or nothing is known of what came before, with that and with what
-    /// a trace goes on with then. It may wait for a change of layouts, so the driver does not call it.
-    pub fn going_on(&self, frames: Vec<u8>, lost: u64) -> Vec<u8> {
+    /// Appends the number of lost records, if any, and the preamble to `frames`, so that a replay can resume after a
+    /// gap or in a new part. It can block on a layout change, so it must not be called while recording.
+    pub fn append_preamble(&self, frames: Vec<u8>, lost: u64) -> Vec<u8> {
         let preamble = self.preamble.get().and_then(|preamble| preamble());
-        preamble.iter().fold(told_of_loss(frames, lost), frame)
+        preamble.iter().fold(append_loss(frames, lost), frame)
     }
 
-    /// Behind a gap, and in parts but the first, a trace goes on with what this says then.
-    pub fn go_on_with(&self, preamble: impl Fn() -> Option<Record> + Send + Sync + 'static) {
-        // There is one in a life.
+    /// Sets the source of the record that follows each gap, and that starts every part but the first.
+    pub fn set_preamble(&self, preamble: impl Fn() -> Option<Record> + Send + Sync + 'static) {
+        // It is set only once per incarnation.
         let _ = self.preamble.set(Box::new(preamble));
     }
 
-    /// What was recorded and not yet taken, in whole frames.
+    /// Drains the buffered records, as complete frames.
     pub fn take(&self) -> Vec<u8> {
-        let handed = self.queue.take();
-        told_of_loss(handed.frames, handed.lost)
+        let drained = self.queue.take();
+        append_loss(drained.frames, drained.lost)
     }
 
-    /// Is this one of the rows that are recorded? All nodes agree on which those are.
+    /// Whether the row with this key is traced. All nodes select the same rows.
     pub fn wants(&self, key: &[u8]) -> bool {
         self.percent >= 100 || crc32fast::hash(key) % 100 < u32::from(self.percent)
     }
 
-    /// A step of the rule of rows was taken. The caller tells the returned [`SteppedOn`] whether the store has the
-    /// change.
-    pub fn stepped(
+    /// Starts the record of one step of the register rule, unless the row is not traced or the buffer is full. If the
+    /// row store accepts the change, the caller must report that to the returned guard.
+    pub fn start_step(
         &self,
-        at: Circumstances<'_>,
+        at: RowContext<'_>,
         stored: &StoredRow<Row>,
         request: &Request<Row>,
         served: &Served<Row>,
-    ) -> Option<SteppedOn<'_>> {
+    ) -> Option<StepGuard<'_>> {
         if !self.wants(at.key) || !self.queue.has_room() {
             return None;
         }
         let step = RowStep::taken(at, stored, request, served);
-        Some(SteppedOn {
+        Some(StepGuard {
             recorder: self,
-            frame: behind_length(Vec::with_capacity(RECORD_BYTES), &Record::Row(step)),
+            frame: start_frame(Vec::with_capacity(RECORD_BYTES), &Record::Row(step)),
             kept: served
                 .changed
                 .as_ref()
@@ -109,30 +109,31 @@ impl Recorder {
         })
     }
 
-    /// The log is durable up to here.
+    /// Records that the log is durable up to `position`.
     pub fn durable(&self, position: Position) {
         self.durable.fetch_max(position.0, Ordering::Relaxed);
     }
 
-    /// How far the log is durable, by what it told.
+    /// The highest log position that has been reported as durable.
     pub fn durable_so_far(&self) -> u64 {
         self.durable.load(Ordering::Relaxed)
     }
 
-    /// Nothing is recorded from now on, and nothing is missing: the node stopped in order.
+    /// Records a clean shutdown, and ends the trace.
     pub fn close(&self) {
         self.queue.end(Some(&frame(Vec::new(), &Record::Closed)));
     }
 
-    /// Nothing is recorded from now on.
+    /// Ends the trace without recording a clean shutdown.
     pub(super) fn end(&self) {
         self.queue.end(None);
     }
 
-    /// Takes a record, or counts it if there is no room.
+    /// Buffers a record, or counts it as lost if the buffer is full.
     pub fn record(&self, record: &Record) {
         if self.queue.has_room() {
-            // Not under the lock: those who hold the lock of a partition wait for it, and some records are large.
+            // Encoded outside the queue's lock, because some records are large, and holders of partition locks wait for
+            // it.
             self.queue.append(&frame(Vec::with_capacity(RECORD_BYTES), record));
         }
     }
@@ -144,53 +145,53 @@ impl Sink for Recorder {
     }
 }
 
-/// A step that was taken. It is recorded when this is dropped, which must be before the row can be seen by others.
-pub struct SteppedOn<'a> {
+/// A guard that records a step when it is dropped. It must be dropped before other tasks can see the row.
+pub struct StepGuard<'a> {
     recorder: &'a Recorder,
     frame: Vec<u8>,
     kept: Replacement,
 }
 
-impl SteppedOn<'_> {
-    /// The store has the change.
+impl StepGuard<'_> {
+    /// Records that the row store has accepted the change at this log position.
     pub fn stored(&mut self, at: Position) {
         self.kept = Replacement::Replaced(at.0);
     }
 }
 
-impl Drop for SteppedOn<'_> {
+impl Drop for StepGuard<'_> {
     fn drop(&mut self) {
-        let aftermath = Aftermath {
+        let commit = RowCommit {
             kept: self.kept,
             durable: self.recorder.durable_so_far(),
         };
-        let step = with_length(encode(std::mem::take(&mut self.frame), &aftermath), 0);
+        let step = finish_frame(encode(std::mem::take(&mut self.frame), &commit), 0);
         self.recorder.queue.append(&step);
     }
 }
 
-/// `frames`, and that so many are missing behind them.
-fn told_of_loss(frames: Vec<u8>, lost: u64) -> Vec<u8> {
+/// Appends a record of the number of lost records to `frames`, unless that number is zero.
+fn append_loss(frames: Vec<u8>, lost: u64) -> Vec<u8> {
     if lost == 0 {
         return frames;
     }
     frame(frames, &Record::Lost(lost))
 }
 
-/// `frames` with a record behind its length.
+/// Appends a record's frame to `frames`.
 pub fn frame(frames: Vec<u8>, record: &Record) -> Vec<u8> {
     let at = frames.len();
-    with_length(behind_length(frames, record), at)
+    finish_frame(start_frame(frames, record), at)
 }
 
-/// `frames` with room for a length, and what it will be the length of.
-fn behind_length(mut frames: Vec<u8>, first: &impl Serialize) -> Vec<u8> {
+/// Appends a placeholder for a frame's length, followed by the start of its contents.
+fn start_frame(mut frames: Vec<u8>, first: &impl Serialize) -> Vec<u8> {
     frames.extend([0; 4]);
     encode(frames, first)
 }
 
-/// `frames` with the length of what lies behind `at` written there.
-fn with_length(mut frames: Vec<u8>, at: usize) -> Vec<u8> {
+/// Fills in the length of the last frame, which starts at offset `at`.
+fn finish_frame(mut frames: Vec<u8>, at: usize) -> Vec<u8> {
     let length = frames.len().saturating_sub(at + 4);
     let length = u32::try_from(length).unwrap_or(u32::MAX).to_le_bytes();
     if let Some(room) = frames.get_mut(at..at + 4) {
@@ -199,11 +200,11 @@ fn with_length(mut frames: Vec<u8>, at: usize) -> Vec<u8> {
     frames
 }
 
-fn encode(behind: Vec<u8>, what: &impl Serialize) -> Vec<u8> {
-    postcard::to_extend(what, behind).expect("writing to a vector cannot fail")
+fn encode(buffer: Vec<u8>, what: &impl Serialize) -> Vec<u8> {
+    postcard::to_extend(what, buffer).expect("writing to a vector cannot fail")
 }
 
-/// How many frames these are.
+/// Counts the frames.
 pub(super) fn count(mut frames: &[u8]) -> u64 {
     let mut count = 0;
     while let Some((length, rest)) = frames.split_first_chunk() {

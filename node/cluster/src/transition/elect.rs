@@ -1,4 +1,4 @@
-//! Elections of the next layout, as their candidate's node drives them.
+//! Runs the election of the next layout on the node that proposes it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -7,127 +7,139 @@ use std::time::Duration;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use trellis_env::Boxed;
 use trellis_env::seeded::NodeRules;
-use trellis_spec::layout::{Forced, Knowledge, Layout, Unfit, electors, fit};
+use trellis_spec::layout::{CandidateError, Forced, Knowledge, Layout, check_candidate, electors};
 use trellis_spec::quorum::{NodeId, majority};
-use trellis_spec::register::{Ask, Audience, ConditionalOutcome, Content, Input, Request, Step};
+use trellis_spec::register::{Audience, ConditionalOutcome, Content, Input, Request, RoundRequest, Step};
 use trellis_spec::stamp::Stamp;
 
 use crate::coordinator::Coordinator;
+use crate::coordinator::quorum::recorded::{self, RecordedElection};
 use crate::coordinator::quorum::retry::Tries;
-use crate::coordinator::quorum::watched::{self, WatchedElection};
-use crate::gossip::{Question, Response};
+use crate::gossip::{LayoutRequest, LayoutResponse};
 use crate::layouts::epochs::Fenced;
-use crate::layouts::{Known, LayoutsError};
+use crate::layouts::{LayoutSnapshot, LayoutsError};
 
-/// How long the exchange before an election may take.
-const EXCHANGE_PATIENCE: Duration = Duration::from_secs(1);
-/// And that before a force: who is left may be slow, and must not be passed over with what it knows.
-const FORCE_PATIENCE: Duration = Duration::from_secs(10);
+/// The timeout for the gossip that precedes an election.
+const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The timeout for the gossip that precedes a force. It is longer because the knowledge of slow survivors must not be
+/// ignored.
+const FORCE_EXCHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How an election ended.
+/// The result of an election.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Elected {
+pub enum ElectionResult {
     /// The candidate is the next layout.
     Won,
-    /// Another one is: this.
+    /// This other layout was elected.
     Lost(Box<Layout>),
 }
 
-/// Why nobody was elected.
+/// The reason why an election has no result.
 #[derive(Debug, thiserror::Error)]
 pub enum ElectError {
-    /// The candidate may not follow the newest layout. Nothing was asked of anybody.
+    /// The candidate is not a valid successor of the newest layout. It was not proposed.
     #[error("this layout is not a valid successor of the latest layout: {0:?}")]
-    Unfit(Unfit),
-    /// Too few electors answered in time. Nothing was proposed.
+    Unfit(CandidateError),
+    /// Too few electors replied in time. The candidate was not proposed.
     #[error("too few nodes of the latest layout are reachable to elect the next one")]
     Unreached,
-    /// The candidate may be elected, now or later; the next election tells.
+    /// The candidate may have been elected, or may be elected later. The next election decides it.
     #[error("the outcome of the layout election is unknown: too few nodes responded")]
     Unknown,
-    /// This node must not decide anything. Nothing was asked of anybody.
+    /// A forced layout has excluded this node. The candidate was not proposed.
     #[error("{0}")]
     Fenced(Fenced),
-    /// The force would cost more than it was said to cost. Nothing was changed.
+    /// The force would lose more than the layout declares. Nothing was changed.
     #[error("the layout state changed during the operation")]
     Changed,
-    /// What is known of layouts cannot be read or written.
+    /// The node's layouts cannot be read or written.
     #[error(transparent)]
     Layouts(#[from] LayoutsError),
 }
 
-type Heard = (u32, NodeId, Option<Response>);
+type ElectorReply = (u32, NodeId, Option<LayoutResponse>);
 
-/// Puts `next` up for election among the nodes of the newest layout.
-pub async fn elect(coordinator: &Coordinator, next: Layout) -> Result<Elected, ElectError> {
-    // Better to learn now what other nodes know than to find out by losing the election.
-    // Those who are gone are not waited for long.
+/// Proposes `next` for election among the nodes of the newest layout.
+pub async fn elect(coordinator: &Coordinator, next: Layout) -> Result<ElectionResult, ElectError> {
+    // Learns newer layouts first, instead of by losing the election. The timeout is short because some nodes may be
+    // down.
     let _ = coordinator
         .env
-        .timeout(EXCHANGE_PATIENCE, coordinator.calls.exchange_with_all())
+        .timeout(EXCHANGE_TIMEOUT, coordinator.calls.exchange_with_all())
         .await;
     let known = coordinator.layouts().now();
     if let Some(fenced) = known.fenced() {
         return Err(ElectError::Fenced(fenced));
     }
     let knowledge = &known.peer.knowledge;
-    fit::<NodeRules>(knowledge, &next, |partition| knowledge.view(partition).lo).map_err(ElectError::Unfit)?;
-    stand(coordinator, knowledge, &next).await
+    check_candidate::<NodeRules>(knowledge, &next, |partition| knowledge.view(partition).lo)
+        .map_err(ElectError::Unfit)?;
+    run_election(coordinator, knowledge, &next).await
 }
 
-/// Makes `next` the layout that follows, without the nodes that it says are lost. Where most electors are left, they
-/// decide on it as on any other, for they may be deciding on another one already; where they are not, it follows by
-/// decree. Others are told of it.
-pub async fn force(coordinator: &Coordinator, next: &Layout) -> Result<Elected, ElectError> {
+/// Makes `next` the next layout without the nodes that it declares lost.
+///
+/// If a majority of the electors survives, they elect it as usual, because they may already be voting on another
+/// layout. Otherwise it takes effect by decree. Gossip spreads it to the other nodes.
+pub async fn force(coordinator: &Coordinator, next: &Layout) -> Result<ElectionResult, ElectError> {
     let Some(forced) = &next.forced else {
         return Err(ElectError::Changed);
     };
-    let left = next.members.iter().map(|member| member.id);
-    let left = left.filter(|node| *node != coordinator.me());
-    let exchanges: FuturesUnordered<_> = left.map(|node| coordinator.calls.exchange(node)).collect();
-    let heard = exchanges.for_each(|_| std::future::ready(()));
-    let _ = coordinator.env.timeout(FORCE_PATIENCE, heard).await;
+    let survivors = next.members.iter().map(|member| member.id);
+    let survivors = survivors.filter(|node| *node != coordinator.me());
+    let exchanges: FuturesUnordered<_> = survivors.map(|node| coordinator.calls.exchange(node)).collect();
+    let exchanged = exchanges.for_each(|_| std::future::ready(()));
+    let _ = coordinator.env.timeout(FORCE_EXCHANGE_TIMEOUT, exchanged).await;
     let known = known_to_force(coordinator, next, forced)?;
     let knowledge = &known.peer.knowledge;
-    let can_elect = |newest| has_most(knowledge, newest, &forced.lost);
+    let can_elect = |newest| has_majority_without(knowledge, newest, &forced.lost);
     if knowledge.newest().is_some_and(can_elect) {
-        let elected = stand(coordinator, knowledge, next).await;
-        if !matches!(elected, Err(ElectError::Unreached)) || are_welcome(knowledge, &forced.lost) {
+        let elected = run_election(coordinator, knowledge, next).await;
+        if !matches!(elected, Err(ElectError::Unreached)) || can_trust_electors(knowledge, &forced.lost) {
             return elected;
         }
         known_to_force(coordinator, next, forced)?;
     }
-    take_in_elected(coordinator, next).await?;
-    Ok(Elected::Won)
+    store_elected(coordinator, next).await?;
+    Ok(ElectionResult::Won)
 }
 
-/// What is known now, if this layout may be forced after it, at no more than the cost that it names.
-fn known_to_force(coordinator: &Coordinator, next: &Layout, forced: &Forced) -> Result<Arc<Known>, ElectError> {
+/// The current knowledge, if `next` may be forced as its successor and loses no more than it declares.
+fn known_to_force(
+    coordinator: &Coordinator,
+    next: &Layout,
+    forced: &Forced,
+) -> Result<Arc<LayoutSnapshot>, ElectError> {
     let known = coordinator.layouts().now();
     if let Some(fenced) = known.fenced() {
         return Err(ElectError::Fenced(fenced));
     }
     let knowledge = &known.peer.knowledge;
-    fit::<NodeRules>(knowledge, next, |partition| knowledge.view(partition).lo).map_err(ElectError::Unfit)?;
-    if !forced.covers(&Forced::judge(knowledge, forced.epoch, forced.lost.clone())) {
+    check_candidate::<NodeRules>(knowledge, next, |partition| knowledge.view(partition).lo)
+        .map_err(ElectError::Unfit)?;
+    if !forced.covers(&Forced::assess(knowledge, forced.epoch, forced.lost.clone())) {
         return Err(ElectError::Changed);
     }
     Ok(known)
 }
 
-/// Has the nodes of the newest layout decide between `next` and anything else that is put to them.
-async fn stand(coordinator: &Coordinator, knowledge: &Knowledge, next: &Layout) -> Result<Elected, ElectError> {
+/// Runs the election between `next` and any competing proposals among the nodes of the newest layout.
+async fn run_election(
+    coordinator: &Coordinator,
+    knowledge: &Knowledge,
+    next: &Layout,
+) -> Result<ElectionResult, ElectError> {
     let Some(newest) = knowledge.newest() else {
         return Err(ElectError::Unreached);
     };
-    let mut candidacy = watched::candidacy(coordinator.replica.recorder(), newest, next);
+    let mut candidacy = recorded::candidacy(coordinator.replica.recorder(), newest, next);
     if let Some(elected) = campaign(coordinator, &mut candidacy, newest, next).await? {
-        take_in_elected(coordinator, &elected).await?;
+        store_elected(coordinator, &elected).await?;
     }
     election_result(coordinator, next)
 }
 
-async fn take_in_elected(coordinator: &Coordinator, elected: &Layout) -> Result<(), ElectError> {
+async fn store_elected(coordinator: &Coordinator, elected: &Layout) -> Result<(), ElectError> {
     let decided_ms = Some(coordinator.env.clock.wall_us() / 1000);
     coordinator
         .layouts()
@@ -136,19 +148,19 @@ async fn take_in_elected(coordinator: &Coordinator, elected: &Layout) -> Result<
     Ok(())
 }
 
-/// Who is known to be elected in place of the candidate, or is it?
-fn election_result(coordinator: &Coordinator, next: &Layout) -> Result<Elected, ElectError> {
+/// The result according to the known layout with the candidate's version.
+fn election_result(coordinator: &Coordinator, next: &Layout) -> Result<ElectionResult, ElectError> {
     match coordinator.layouts().now().peer.knowledge.layout(next.version) {
-        Some(elected) if elected == next => Ok(Elected::Won),
-        Some(other) => Ok(Elected::Lost(Box::new(other.clone()))),
+        Some(elected) if elected == next => Ok(ElectionResult::Won),
+        Some(other) => Ok(ElectionResult::Lost(Box::new(other.clone()))),
         None => Err(ElectError::Unknown),
     }
 }
 
-/// The layout that is elected; nothing if it was heard of in another way.
+/// Returns the elected layout, or `None` if it was learned through gossip instead.
 async fn campaign(
     coordinator: &Coordinator,
-    candidacy: &mut WatchedElection<'_>,
+    candidacy: &mut RecordedElection<'_>,
     newest: &Layout,
     next: &Layout,
 ) -> Result<Option<Layout>, ElectError> {
@@ -157,27 +169,27 @@ async fn campaign(
         .env
         .clock
         .sleep(Duration::from_millis(coordinator.limits.request_deadline_ms));
-    let patience = || {
+    let straggler_timer = || {
         coordinator
             .env
             .clock
             .sleep(Duration::from_millis(coordinator.limits.patience_ms) * 2)
     };
-    let mut patient = patience();
-    let mut calls: FuturesUnordered<Boxed<'_, Heard>> = FuturesUnordered::new();
+    let mut straggler_timeout = straggler_timer();
+    let mut calls: FuturesUnordered<Boxed<'_, ElectorReply>> = FuturesUnordered::new();
     let mut tries = Tries::new(coordinator.env.clock.monotonic());
     let mut stamp = coordinator.stamp(Stamp::ZERO);
     let mut step = candidacy.on(Input::Start(stamp));
-    let mut in_vain = ElectError::Unreached;
+    let mut failure = ElectError::Unreached;
     let outcome = loop {
         match step {
             Step::Done(outcome) => break outcome,
-            Step::Ask(ask) => {
-                // Somebody else's layout may be elected by this.
-                if matches!(ask.request, Request::Accept(_)) {
-                    in_vain = ElectError::Unknown;
+            Step::Ask(round_request) => {
+                // From here on, a layout may be elected even if the replies are lost.
+                if matches!(round_request.request, Request::Accept(_)) {
+                    failure = ElectError::Unknown;
                 }
-                calls.extend(ask_electors(coordinator, candidacy, &voters, next, &ask));
+                calls.extend(send_to_electors(coordinator, candidacy, &voters, next, &round_request));
             }
             Step::Again { above } => {
                 coordinator
@@ -191,19 +203,19 @@ async fn campaign(
         }
         step = tokio::select! {
             biased;
-            Some((round, node, told)) = calls.next() => match told {
-                Some(Response::Elector(reply)) => candidacy.on(Input::Reply(round, node, reply)),
-                Some(Response::Gossip(gossip)) => {
-                    coordinator.calls.take_in(&gossip);
+            Some((round, node, response)) = calls.next() => match response {
+                Some(LayoutResponse::Elector(reply)) => candidacy.on(Input::Reply(round, node, reply)),
+                Some(LayoutResponse::Gossip(gossip)) => {
+                    coordinator.calls.apply_gossip(&gossip);
                     if coordinator.layouts().now().newest() >= next.version {
                         return Ok(None);
                     }
                     Step::Wait
                 }
-                Some(Response::Evidence(_) | Response::Nothing | Response::Ranges(..)) | None => Step::Wait,
+                Some(LayoutResponse::Evidence(_) | LayoutResponse::Nothing | LayoutResponse::Ranges(..)) | None => Step::Wait,
             },
-            () = &mut patient => {
-                patient = patience();
+            () = &mut straggler_timeout => {
+                straggler_timeout = straggler_timer();
                 candidacy.on(Input::Patience)
             }
             () = &mut deadline => candidacy.on(Input::Deadline),
@@ -213,59 +225,68 @@ async fn campaign(
         ConditionalOutcome::Written(held) => Ok(live(held.content)),
         ConditionalOutcome::Refused(held) => Ok(held.and_then(|held| live(held.content))),
         ConditionalOutcome::Unknown => Err(ElectError::Unknown),
-        ConditionalOutcome::Unreached | ConditionalOutcome::Gated => Err(in_vain),
+        ConditionalOutcome::Unreached | ConditionalOutcome::Gated => Err(failure),
     }
 }
 
-fn ask_electors<'a>(
+fn send_to_electors<'a>(
     coordinator: &'a Coordinator,
-    candidacy: &mut WatchedElection<'_>,
+    candidacy: &mut RecordedElection<'_>,
     voters: &[NodeId],
     next: &Layout,
-    ask: &Ask<Layout>,
-) -> Vec<Boxed<'a, Heard>> {
-    let asked = |node: &&NodeId| match ask.audience {
+    round_request: &RoundRequest<Layout>,
+) -> Vec<Boxed<'a, ElectorReply>> {
+    let is_recipient = |node: &&NodeId| match round_request.audience {
         Audience::All => true,
         Audience::One(one) => one == **node,
     };
     let after = coordinator.layouts().now().mark();
-    let call = |node: &NodeId| -> Boxed<'a, Heard> {
-        let (node, round) = (*node, ask.round);
-        candidacy.also(|run| run.sent(node, &ask.request));
-        let question = Question::Elect(next.version, after, ask.request.clone());
-        Box::pin(async move { (round, node, ask_elector(coordinator, node, &question).await) })
+    let call = |node: &NodeId| -> Boxed<'a, ElectorReply> {
+        let (node, round) = (*node, round_request.round);
+        candidacy.also(|run| run.sent(node, &round_request.request));
+        let request = LayoutRequest::Elect(next.version, after, round_request.request.clone());
+        Box::pin(async move { (round, node, send_to_elector(coordinator, node, &request).await) })
     };
-    voters.iter().filter(asked).map(call).collect()
+    voters.iter().filter(is_recipient).map(call).collect()
 }
 
-/// An elector that does not know the newest layout yet says so with what it knows; it is told, and asked again.
-async fn ask_elector(coordinator: &Coordinator, node: NodeId, question: &Question) -> Option<Response> {
-    let told = coordinator.calls.ask_about_layouts(node, question).await;
-    match &told {
-        Some(Response::Gossip(gossip)) if gossip.is_behind(&coordinator.layouts().now()) => {
+/// Sends a request to an elector. One that does not know the newest layout replies with gossip, and is updated before a
+/// retry.
+async fn send_to_elector(coordinator: &Coordinator, node: NodeId, request: &LayoutRequest) -> Option<LayoutResponse> {
+    let response = coordinator.calls.send_layout_request(node, request).await;
+    match &response {
+        Some(LayoutResponse::Gossip(gossip)) if gossip.is_behind(&coordinator.layouts().now()) => {
             coordinator.calls.exchange(node).await;
-            coordinator.calls.ask_about_layouts(node, question).await
+            coordinator.calls.send_layout_request(node, request).await
         }
-        Some(Response::Gossip(_) | Response::Elector(_) | Response::Evidence(_) | Response::Nothing) | None => told,
-        Some(Response::Ranges(..)) => told,
+        Some(
+            LayoutResponse::Gossip(_)
+            | LayoutResponse::Elector(_)
+            | LayoutResponse::Evidence(_)
+            | LayoutResponse::Nothing,
+        )
+        | None => response,
+        Some(LayoutResponse::Ranges(..)) => response,
     }
 }
 
-/// Is a majority of the storage nodes of a layout left without `lost`? Those that were lost before do not count.
-pub fn has_most(knowledge: &Knowledge, layout: &Layout, lost: &BTreeSet<NodeId>) -> bool {
+/// Whether a majority of a layout's storage nodes remains without `lost`. Nodes that were declared lost earlier do not
+/// count.
+pub fn has_majority_without(knowledge: &Knowledge, layout: &Layout, lost: &BTreeSet<NodeId>) -> bool {
     let mut electors = electors::<NodeRules>(layout).members();
     electors.retain(|node| !knowledge.lost().contains(node));
-    let left = electors.iter().filter(|node| !lost.contains(node)).count();
-    electors.is_empty() || left >= majority(electors.len())
+    let survivors = electors.iter().filter(|node| !lost.contains(node)).count();
+    electors.is_empty() || survivors >= majority(electors.len())
 }
 
-/// Can electors be trusted without `lost`? One that starts answers nobody before most storage nodes of every active layout
-/// have welcomed it ([`Standing`](crate::Standing)): without those it is silent forever, and so may be an election.
-pub fn are_welcome(knowledge: &Knowledge, lost: &BTreeSet<NodeId>) -> bool {
+/// Whether electors can become trusted without `lost`. After a restart, a node replies only once a majority of every
+/// active layout has accepted it ([`PeerTrust`](crate::PeerTrust)), so without those majorities an election may never
+/// finish.
+pub fn can_trust_electors(knowledge: &Knowledge, lost: &BTreeSet<NodeId>) -> bool {
     let partitions = knowledge.newest().into_iter().flat_map(Layout::partitions);
     let oldest = partitions.map(|partition| knowledge.view(partition).lo).min();
     let mut active = knowledge.since(oldest.unwrap_or_default());
-    active.all(|layout| has_most(knowledge, layout, lost))
+    active.all(|layout| has_majority_without(knowledge, layout, lost))
 }
 
 fn live(content: Content<Layout>) -> Option<Layout> {

@@ -2,8 +2,8 @@
 
 use proptest::prelude::{any, prop_assert_eq, proptest};
 use std::sync::Arc;
-use trellis_cluster::blocks::references::{References, Referred, mark_key, partition_of, reference_key};
-use trellis_cluster::common::kept::Read;
+use trellis_cluster::blocks::references::{ReferenceTotals, References, mark_key, partition_of, reference_key};
+use trellis_cluster::common::running_total::ScanProgress;
 use trellis_env::simulation::Simulation;
 use trellis_spec::layout::Partition;
 use trellis_spec::row::{Address, BucketId};
@@ -15,7 +15,7 @@ use trellis_strategies::any_value;
 
 proptest! {
     #[test]
-    fn keys_tell_the_partition(partition in any::<u16>(), reference in any_value::<BlockReference>()) {
+    fn partition_is_decoded_from_keys(partition in any::<u16>(), reference in any_value::<BlockReference>()) {
         let partition = Partition(partition);
         prop_assert_eq!(partition_of(&reference_key(partition, &reference)), Some(partition));
         prop_assert_eq!(partition_of(&mark_key(partition, reference.block)), Some(partition));
@@ -33,16 +33,16 @@ fn reference(block: u8, version: u8) -> BlockReference {
     }
 }
 
-/// What is there, made by reading everything at once.
-fn read(references: &References) -> Referred {
-    let mut referred = Referred::default();
+/// Recomputes the digest from a full scan of the references.
+fn read(references: &References) -> ReferenceTotals {
+    let mut referred = ReferenceTotals::default();
     let (found, _, _) = references.after(HERE, None, usize::MAX).unwrap();
     found.iter().for_each(|reference| referred.add(reference));
     referred
 }
 
 #[test]
-fn whatever_comes_and_goes_the_tree_is_that_of_the_references_that_are_there() {
+fn incremental_digest_matches_a_full_scan_of_the_references() {
     let mut compared = 0;
     for seed in 0..8 {
         compared += Simulation::run(seed, |simulation| async move {
@@ -57,7 +57,7 @@ fn whatever_comes_and_goes_the_tree_is_that_of_the_references_that_are_there() {
                 match simulation.draw(999) {
                     0..600 => _ = references.refer(HERE, &reference).unwrap(),
                     600..900 => _ = references.remove(HERE, &reference, None).unwrap(),
-                    900..995 => assert_ne!(references.read_on(HERE).unwrap(), Read::Differing, "seed {seed}"),
+                    900..995 => assert_ne!(references.read_on(HERE).unwrap(), ScanProgress::Mismatch, "seed {seed}"),
                     _ => references = open(),
                 }
                 if let Some(kept) = references.sum(HERE) {
@@ -72,7 +72,7 @@ fn whatever_comes_and_goes_the_tree_is_that_of_the_references_that_are_there() {
 }
 
 #[test]
-fn references_that_are_not_those_that_were_written_are_noticed() {
+fn rescan_detects_a_lost_reference() {
     Simulation::run(1, |simulation| async move {
         let (env, disk) = (simulation.node("node").env(), MemoryDisk::new());
         let rows = Arc::new(MemoryRows::open(&disk, env, Flush::ByHand).unwrap().0);
@@ -80,10 +80,10 @@ fn references_that_are_not_those_that_were_written_are_noticed() {
         for block in 0..3 {
             references.refer(HERE, &reference(block, 0)).unwrap();
         }
-        assert_eq!(references.read_on(HERE).unwrap(), Read::All);
+        assert_eq!(references.read_on(HERE).unwrap(), ScanProgress::Finished);
         let lost = vec![(reference_key(HERE, &reference(1, 0)), Change::Remove)];
         rows.apply(lost).unwrap();
-        assert_eq!(references.read_on(HERE).unwrap(), Read::Differing);
+        assert_eq!(references.read_on(HERE).unwrap(), ScanProgress::Mismatch);
         assert_eq!(references.sum(HERE).unwrap().value, read(&references));
     });
 }

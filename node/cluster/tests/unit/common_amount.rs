@@ -10,7 +10,7 @@ fn amount((rows, blocks, bytes): (u32, u32, u32)) -> Amount {
 
 proptest! {
     #[test]
-    fn no_order_matters(a in any::<(u32, u32, u32)>(), b in any::<(u32, u32, u32)>(), c in any::<(u32, u32, u32)>()) {
+    fn plus_and_max_are_commutative_and_associative(a in any::<(u32, u32, u32)>(), b in any::<(u32, u32, u32)>(), c in any::<(u32, u32, u32)>()) {
         let [a, b, c] = [a, b, c].map(amount);
         for join in [Amount::plus, Amount::max] {
             prop_assert_eq!(join(a, b), join(b, a));

@@ -23,7 +23,7 @@ proptest! {
     }
 
     #[test]
-    fn a_range_has_the_keys_of_its_names(
+    fn range_contains_exactly_the_keys_of_its_names(
         (prefix, start, end, reverse) in ("[\0a]{0,1}", of(NAME), of(NAME), any::<bool>()),
         (partition, sort) in (NAME, NAME),
     ) {

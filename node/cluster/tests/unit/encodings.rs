@@ -1,23 +1,23 @@
-//! Values that nobody chose are read as they were written. Of some chosen ones `on_disk.txt` has the very bytes.
+//! Round trips of randomly generated values. `on_disk.txt` pins the exact bytes of selected values.
 
 use std::sync::Arc;
 
 use proptest::collection::vec as vectors;
 use proptest::prelude::{ProptestConfig, any, prop_assert_eq, proptest};
 use trellis_cluster::anti_entropy::scrub_log::ScrubLog;
-use trellis_cluster::gossip::{Question, Response};
-use trellis_cluster::is_kept;
+use trellis_cluster::assert_encoding_round_trip;
+use trellis_cluster::gossip::{LayoutRequest, LayoutResponse};
 use trellis_cluster::peers::logs::Greeting;
-use trellis_cluster::peers::standing::Greeted;
+use trellis_cluster::peers::trust::GreetingReply;
 use trellis_cluster::{Dates, Layouts, decode, encode};
 use trellis_env::simulation::Simulation;
 use trellis_env::tags::table::LAYOUTS;
 use trellis_s3api::store::multipart::Completion;
 use trellis_spec::block::Mark;
 use trellis_spec::layout::{
-    Announcement, Knowledge, Layout, LayoutVersion, Member, Partition, View, Wanted, initial, successor,
+    Announcement, Knowledge, Layout, LayoutRequirements, LayoutVersion, Member, Partition, View, initial, successor,
 };
-use trellis_spec::peer::{Answer, Envelope, Peer};
+use trellis_spec::peer::{CallReply, Envelope, Peer};
 use trellis_spec::register::Cell;
 use trellis_spec::row::{BlockReference, Row};
 use trellis_spec::stamp::Stamp;
@@ -26,7 +26,7 @@ use trellis_strategies::any_value;
 
 proptest! {
     #[test]
-    fn what_is_stored_comes_back(
+    fn stored_records_round_trip(
         row in any_value::<Cell<Row>>(),
         floor in any_value::<Stamp>(),
         reference in any_value::<BlockReference>(),
@@ -34,59 +34,60 @@ proptest! {
         scrub in any_value::<ScrubLog>(),
         cut in any::<usize>(),
     ) {
-        is_kept(&row, cut);
-        is_kept(&floor, cut);
-        is_kept(&reference, cut);
-        is_kept(&mark, cut);
-        is_kept(&scrub, cut);
+        assert_encoding_round_trip(&row, cut);
+        assert_encoding_round_trip(&floor, cut);
+        assert_encoding_round_trip(&reference, cut);
+        assert_encoding_round_trip(&mark, cut);
+        assert_encoding_round_trip(&scrub, cut);
     }
 
     #[test]
-    fn what_is_stored_of_layouts_comes_back(
+    fn stored_layout_records_round_trip(
         election in any_value::<Cell<Layout>>(),
         version in any_value::<LayoutVersion>(),
         dates in any_value::<Dates>(),
         cut in any::<usize>(),
     ) {
-        is_kept(&election, cut);
-        is_kept(&version, cut);
-        is_kept(&dates, cut);
+        assert_encoding_round_trip(&election, cut);
+        assert_encoding_round_trip(&version, cut);
+        assert_encoding_round_trip(&dates, cut);
     }
 
     #[test]
-    fn what_is_asked_and_answered_comes_back(
-        question in any_value::<Envelope>(),
-        answer in any_value::<Answer>(),
+    fn requests_and_replies_round_trip(
+        request in any_value::<Envelope>(),
+        reply in any_value::<CallReply>(),
         cut in any::<usize>(),
     ) {
-        is_kept(&question, cut);
-        is_kept(&answer, cut);
+        assert_encoding_round_trip(&request, cut);
+        assert_encoding_round_trip(&reply, cut);
     }
 
     #[test]
-    fn what_nodes_say_of_layouts_and_of_their_copies_comes_back(
-        question in any_value::<Question>(),
-        response in any_value::<Response>(),
+    fn gossip_messages_round_trip(
+        request in any_value::<LayoutRequest>(),
+        response in any_value::<LayoutResponse>(),
         cut in any::<usize>(),
     ) {
-        is_kept(&question, cut);
-        is_kept(&response, cut);
+        assert_encoding_round_trip(&request, cut);
+        assert_encoding_round_trip(&response, cut);
     }
 
     #[test]
-    fn what_nodes_say_of_themselves_comes_back(
+    fn status_messages_round_trip(
         greeting in any_value::<Greeting>(),
-        greeted in any_value::<Greeted>(),
+        greeted in any_value::<GreetingReply>(),
         cut in any::<usize>(),
     ) {
-        is_kept(&greeting, cut);
-        is_kept(&greeted, cut);
+        assert_encoding_round_trip(&greeting, cut);
+        assert_encoding_round_trip(&greeted, cut);
     }
 
-    /// A repeat of a completion is known by a digest of these bytes: another one must have others.
+    /// A retried completion is recognised by a digest of these bytes, so different completions must have different
+    /// encodings.
     #[test]
-    fn what_an_upload_is_to_be_made_of_comes_back(asked in any_value::<Completion>(), cut in any::<usize>()) {
-        is_kept(&asked, cut);
+    fn upload_completion_round_trips(completion in any_value::<Completion>(), cut in any::<usize>()) {
+        assert_encoding_round_trip(&completion, cut);
     }
 }
 
@@ -94,14 +95,14 @@ proptest! {
     // Each case tries every byte.
     #![proptest_config(ProptestConfig::with_cases(32))]
 
-    /// Links compare layouts by their hashes, and a number has one content forever.
+    /// Peers compare layouts by their hashes, and a layout version must always have the same content.
     #[test]
-    fn layouts_come_back_and_what_differs_anywhere_has_another_hash(
+    fn layouts_round_trip_and_any_difference_changes_the_hash(
         layout in any_value::<Layout>(),
         cut in any::<usize>(),
         bit in 0..8_u32,
     ) {
-        is_kept(&layout, cut);
+        assert_encoding_round_trip(&layout, cut);
         let (bytes, hash) = (encode(&layout), layout.hash());
         for at in 0..bytes.len() {
             let mut changed = bytes.to_vec();
@@ -117,12 +118,12 @@ fn member(node: u8) -> Member {
     Member::storage([node; 32], [node; 16], format!("zone-{node}"), 1 << 40)
 }
 
-/// Three that follow each other.
+/// Three consecutive layouts.
 fn layouts() -> Vec<Layout> {
     let mut layouts = vec![initial((0..4).map(member).collect(), 3, 8).unwrap()];
     for first in 1..3 {
         let last = layouts.last().unwrap();
-        let wanted = Wanted {
+        let wanted = LayoutRequirements {
             members: (first..first + 4).map(member).collect(),
             ..last.wanted()
         };
@@ -132,12 +133,12 @@ fn layouts() -> Vec<Layout> {
 }
 
 proptest! {
-    // Each case is a simulation of its own.
+    // Each case runs a separate simulation.
     #![proptest_config(ProptestConfig::with_cases(32))]
 
-    /// Each of these facts is a row whose key tells whom it is about.
+    /// Each of these facts is stored in a row whose key identifies its subject.
     #[test]
-    fn what_a_node_knew_of_layouts_it_knows_after_a_restart(
+    fn layout_knowledge_survives_a_restart(
         synced in vectors((0..6_u8, 0..8_u16, 1..4_u64), 0..60),
         views in vectors((0..8_u16, 1..4_u64), 0..4),
         decided_ms in any::<Option<u64>>(),
@@ -154,12 +155,12 @@ proptest! {
             };
             let before = open();
             before.learn(&all, |_| decided_ms).unwrap();
-            let said = synced.into_iter().map(|(node, partition, version)| Announcement {
+            let announcements = synced.into_iter().map(|(node, partition, version)| Announcement {
                 node: member(node).id,
                 partition: Partition(partition),
                 version: LayoutVersion(version),
             });
-            before.hear_synced(&said.collect::<Vec<_>>()).unwrap();
+            before.hear_synced(&announcements.collect::<Vec<_>>()).unwrap();
             for (partition, lo) in views {
                 let (lo, hi) = (LayoutVersion(lo), LayoutVersion(3));
                 before.hear_view(Partition(partition), View { lo, hi }).unwrap();

@@ -3,7 +3,7 @@
 use trellis_cluster::events::config::{WebhookConfig, header};
 
 #[test]
-fn a_webhook_has_a_plain_name_and_a_url() {
+fn webhook_needs_a_valid_name_and_url() {
     for webhook in [
         "audit-1=https://example.org/events?from=trellis",
         "audit=http://[::1]:8080",

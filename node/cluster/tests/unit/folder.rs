@@ -7,13 +7,13 @@ use std::os::unix::fs::PermissionsExt;
 
 use proptest::prelude::{prop_assert_eq, proptest};
 use trellis_env::Env;
-use trellis_storage::disks::claim::{DEFAULT_FOLDER, LOST_AND_FOUND};
+use trellis_storage::disks::claim::{DEFAULT_BLOCK_DIR, LOST_AND_FOUND};
 
-use trellis_strategies::made;
+use trellis_strategies::from_choices;
 
 proptest! {
     #[test]
-    fn the_name_of_a_node_is_read_as_it_was_printed(name in made(NodeName::arbitrary), cut in 0..97_usize) {
+    fn node_name_round_trips(name in from_choices(NodeName::arbitrary), cut in 0..97_usize) {
         let text = name.to_string();
         prop_assert_eq!(text.parse(), Ok(name));
         prop_assert_eq!(name.key.to_string().parse(), Ok(name.key));
@@ -22,11 +22,11 @@ proptest! {
 }
 
 #[tokio::test]
-async fn a_folder_keeps_its_node() {
+async fn data_directory_keeps_its_identity() {
     let (home, env) = (tempfile::tempdir().unwrap(), Env::real());
     let path = home.path().join("data");
     assert!(matches!(NodeFolder::open(&path), Err(FolderError::NotInitialised(_))));
-    assert!(!path.exists(), "looking makes no folder");
+    assert!(!path.exists(), "a failed open creates no directory");
     let made = NodeFolder::open_or_create(&path, &env).unwrap().name();
     assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, FOLDER_MODE);
     assert_eq!(read_name(&path).unwrap(), made);
@@ -35,7 +35,7 @@ async fn a_folder_keeps_its_node() {
 }
 
 #[tokio::test]
-async fn rows_without_their_node_are_refused() {
+async fn rows_without_a_node_key_are_rejected() {
     let (home, env) = (tempfile::tempdir().unwrap(), Env::real());
     drop(NodeFolder::open_or_create(home.path(), &env).unwrap());
     fs::create_dir(home.path().join(ROWS_FOLDER)).unwrap();
@@ -46,10 +46,10 @@ async fn rows_without_their_node_are_refused() {
 }
 
 #[tokio::test]
-async fn a_node_is_made_only_where_nothing_else_is() {
+async fn node_is_created_only_in_an_unused_directory() {
     let (home, env) = (tempfile::tempdir().unwrap(), Env::real());
     let (mounted, wrong) = (home.path().join("mounted"), home.path().join("wrong"));
-    for folder in [&mounted.join(LOST_AND_FOUND), &mounted.join(DEFAULT_FOLDER), &wrong] {
+    for folder in [&mounted.join(LOST_AND_FOUND), &mounted.join(DEFAULT_BLOCK_DIR), &wrong] {
         fs::create_dir_all(folder).unwrap();
     }
     let made = NodeFolder::open_or_create(&mounted, &env).unwrap().name();
@@ -57,8 +57,8 @@ async fn a_node_is_made_only_where_nothing_else_is() {
     assert_eq!(NodeFolder::open_or_create(&mounted, &env).unwrap().name(), made);
 
     fs::write(wrong.join("notes"), "").unwrap();
-    for refused in [NodeFolder::open_or_create(&wrong, &env), NodeFolder::open(&wrong)] {
-        let why = refused.unwrap_err().to_string();
+    for result in [NodeFolder::open_or_create(&wrong, &env), NodeFolder::open(&wrong)] {
+        let why = result.unwrap_err().to_string();
         assert!(
             why.contains("such as notes") && why.contains("a directory that is empty"),
             "{why}"
@@ -68,12 +68,12 @@ async fn a_node_is_made_only_where_nothing_else_is() {
 }
 
 #[tokio::test]
-async fn a_node_whose_making_was_cut_short_is_made_whole() {
+async fn interrupted_initialisation_is_completed() {
     let (home, env) = (tempfile::tempdir().unwrap(), Env::real());
     drop(NodeFolder::open_or_create(home.path(), &env).unwrap());
     fs::rename(home.path().join(IDENTITY_FILE), home.path().join("node.new")).unwrap();
-    for beside in ["format.new", "disk-id.new"] {
-        fs::write(home.path().join(beside), "").unwrap();
+    for leftover in ["format.new", "disk-id.new"] {
+        fs::write(home.path().join(leftover), "").unwrap();
     }
     assert!(matches!(
         NodeFolder::open(home.path()),
@@ -84,7 +84,7 @@ async fn a_node_whose_making_was_cut_short_is_made_whole() {
 }
 
 #[tokio::test]
-async fn rows_that_are_gone_are_missed_and_those_that_never_were_are_not() {
+async fn lost_row_store_is_distinguished_from_a_new_one() {
     let (home, env) = (tempfile::tempdir().unwrap(), Env::real());
     let folder = NodeFolder::open_or_create(home.path(), &env).unwrap();
     check_rows(home.path()).unwrap();
@@ -98,11 +98,11 @@ async fn rows_that_are_gone_are_missed_and_those_that_never_were_are_not() {
 }
 
 #[tokio::test]
-async fn another_first_layout_is_refused() {
+async fn different_first_layout_is_rejected() {
     let (home, env) = (tempfile::tempdir().unwrap(), Env::real());
     let folder = NodeFolder::open_or_create(home.path(), &env).unwrap();
-    folder.begin_with(&[1; 32]).unwrap();
-    folder.begin_with(&[1; 32]).unwrap();
-    let refused = folder.begin_with(&[2; 32]);
-    assert!(matches!(refused, Err(FolderError::OtherLayout { .. })));
+    folder.record_first_layout(&[1; 32]).unwrap();
+    folder.record_first_layout(&[1; 32]).unwrap();
+    let result = folder.record_first_layout(&[2; 32]);
+    assert!(matches!(result, Err(FolderError::OtherLayout { .. })));
 }

@@ -1,19 +1,19 @@
-//! Tests of `gc::blocks::pace`.
+//! Tests of `gc::blocks::rate_limit`.
 
-use trellis_cluster::gc::blocks::Collected;
-use trellis_cluster::gc::blocks::pace::Pace;
+use trellis_cluster::gc::blocks::CollectionCounts;
+use trellis_cluster::gc::blocks::rate_limit::Speed;
 
 #[test]
-fn a_collector_that_always_finds_something_calms_down_once_there_is_room() {
-    let found = Collected {
+fn collector_slows_down_once_there_is_free_space_despite_new_garbage() {
+    let found = CollectionCounts {
         references: 10,
-        ..Collected::default()
+        ..CollectionCounts::default()
     };
-    let mut pace = Pace::Gentle(1).next(true, found, found);
-    assert_eq!(pace, Pace::Urgent);
-    assert_eq!(pace.next(true, found, Collected::default()), Pace::Urgent);
+    let mut pace = Speed::Throttled(1).next(true, found, found);
+    assert_eq!(pace, Speed::Urgent);
+    assert_eq!(pace.next(true, found, CollectionCounts::default()), Speed::Urgent);
     for speedup in [8, 4, 2, 1, 1] {
         pace = pace.next(false, found, found);
-        assert_eq!(pace, Pace::Gentle(speedup));
+        assert_eq!(pace, Speed::Throttled(speedup));
     }
 }

@@ -1,13 +1,13 @@
 //! Tests of `health::lost`.
 
 use trellis_cluster::health::lost::LostObject;
-use trellis_cluster::inventory::lost::Lost;
+use trellis_cluster::inventory::lost::LostBlocks;
 use trellis_spec::row::BlockName;
 use trellis_spec::row::BucketId;
 use trellis_spec::row::{Address, BlockReference, VersionId};
 
 #[test]
-fn long_keys_are_cut_between_characters_and_nothing_in_them_is_obeyed() {
+fn long_keys_are_truncated_between_characters_and_escaped() {
     let words = |key: &str| {
         let object = LostObject {
             bucket: Some("bucket".to_owned()),
@@ -31,7 +31,7 @@ fn blocks_are_counted_once_however_many_objects_share_them() {
         version: VersionId([version; 16]),
         until: 0,
     };
-    let mut lost = Lost::default();
+    let mut lost = LostBlocks::default();
     for (block, version) in [(1, 5), (2, 1), (1, 3), (1, 9), (2, 1)] {
         lost.add(&reference(block, version));
     }

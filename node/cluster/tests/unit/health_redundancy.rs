@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 use trellis_cluster::common::amount::Amount;
-use trellis_cluster::health::reason::{Heard, Reason};
-use trellis_cluster::health::redundancy::{Redundancy, below, judge, lacks, left_s, missing};
-use trellis_cluster::inventory::evidence::Evidence;
-use trellis_cluster::layouts::Known;
+use trellis_cluster::health::reason::{NodeReports, Reason};
+use trellis_cluster::health::redundancy::{Redundancy, combine_reports};
+use trellis_cluster::inventory::evidence::ReplicaReport;
+use trellis_cluster::layouts::LayoutSnapshot;
 use trellis_cluster::{Count, Worker, WorkerReport};
 use trellis_spec::layout::{Knowledge, Member, initial};
 use trellis_spec::layout::{Layout, LayoutVersion, Partition};
 use trellis_spec::peer::Peer;
 use trellis_spec::quorum::NodeId;
 
-/// Three nodes that hold all of one partition of rows and one of blocks.
+/// A layout in which three nodes replicate one partition of rows and one of blocks.
 fn newest() -> Layout {
     let member = |id: u8| Member {
         id: NodeId(u64::from(id)),
@@ -30,53 +30,56 @@ fn count(rows: u64, bytes: u64, at_us: u64) -> Count {
     }
 }
 
-fn whole() -> Evidence {
+fn in_sync() -> ReplicaReport {
     let held = count(5, 500, 70);
-    Evidence {
+    ReplicaReport {
         layout: LayoutVersion(1),
         partitions: 2,
         whole_until_us: 77,
         held: BTreeMap::from([(Partition(0), held)]),
-        ..Evidence::default()
+        ..ReplicaReport::default()
     }
 }
 
-fn judged(third: Option<Evidence>) -> Redundancy {
-    let known = Known::begin(Peer {
+fn assessed(third: Option<ReplicaReport>) -> Redundancy {
+    let known = LayoutSnapshot::begin(Peer {
         me: NodeId(1),
         knowledge: Knowledge::of(newest()),
     });
-    let two = [(NodeId(1), whole()), (NodeId(2), whole())];
+    let two = [(NodeId(1), in_sync()), (NodeId(2), in_sync())];
     let nodes = two.into_iter().chain(third.map(|third| (NodeId(3), third))).collect();
-    judge(
+    combine_reports(
         &known,
-        Heard {
+        NodeReports {
             nodes,
-            ..Heard::default()
+            ..NodeReports::default()
         },
     )
 }
 
 #[test]
-fn full_is_said_only_of_what_every_replica_has_seen_since_anything_happened() {
-    assert_eq!(judged(Some(whole())).full_until_us, Some(77));
-    let outdated = Evidence {
+fn full_redundancy_needs_current_evidence_from_every_replica() {
+    assert_eq!(assessed(Some(in_sync())).full_until_us, Some(77));
+    let outdated = ReplicaReport {
         outdated: vec![Partition(0)],
         comparison_left_s: Some(9),
-        ..whole()
+        ..in_sync()
     };
-    let told = judged(Some(outdated));
-    assert_eq!((told.full_until_us, told.left_s()), (None, Some(9)));
-    assert_eq!((told.lacks[0].why, told.outdated), (Reason::Outdated, 1));
-    let behind = Evidence {
+    let report = assessed(Some(outdated));
+    assert_eq!((report.full_until_us, report.left_s()), (None, Some(9)));
+    assert_eq!((report.lacks[0].why, report.outdated), (Reason::Outdated, 1));
+    let behind = ReplicaReport {
         layout: LayoutVersion(0),
-        ..whole()
+        ..in_sync()
     };
-    let told = judged(Some(behind));
-    assert_eq!((told.full_until_us, told.left_s()), (None, None));
-    let mut away = judged(None);
-    assert_eq!((away.full_until_us, away.worst_missing, away.below.len()), (None, 1, 2));
-    let missing = away.lacks.pop().unwrap().missing;
+    let report = assessed(Some(behind));
+    assert_eq!((report.full_until_us, report.left_s()), (None, None));
+    let mut offline = assessed(None);
+    assert_eq!(
+        (offline.full_until_us, offline.worst_missing, offline.below.len()),
+        (None, 1, 2)
+    );
+    let missing = offline.lacks.pop().unwrap().missing;
     assert_eq!(
         (missing.at_least.rows, missing.at_most.bytes, missing.uncounted),
         (0, 500, 1)
@@ -84,29 +87,31 @@ fn full_is_said_only_of_what_every_replica_has_seen_since_anything_happened() {
 }
 
 #[test]
-fn what_nobody_has_any_more_and_who_never_serves_again_is_said() {
-    let lost = Evidence {
+fn lost_blocks_and_stale_copies_are_reported() {
+    let lost = ReplicaReport {
         lost: BTreeMap::from([(Partition(0), 3)]),
-        ..whole()
+        ..in_sync()
     };
-    let told = judged(Some(lost));
-    let [lack] = &told.lacks[..] else { panic!("{told:?}") };
+    let report = assessed(Some(lost));
+    let [lack] = &report.lacks[..] else {
+        panic!("{report:?}")
+    };
     assert_eq!(
         (lack.why, lack.missing.at_least.blocks, lack.left_s),
         (Reason::Lost, 3, None)
     );
-    let old = Evidence {
+    let old = ReplicaReport {
         is_old_copy: true,
-        ..whole()
+        ..in_sync()
     };
-    let told = judged(Some(old));
-    assert_eq!((told.lacks[0].why, told.full_until_us), (Reason::OldCopy, None));
+    let report = assessed(Some(old));
+    assert_eq!((report.lacks[0].why, report.full_until_us), (Reason::OldCopy, None));
 }
 
 #[test]
-fn who_syncs_lacks_at_least_what_others_hold_more() {
+fn syncing_node_is_missing_at_least_the_difference_to_its_peers() {
     let held = count(2, 120, 71);
-    let syncing = Evidence {
+    let syncing = ReplicaReport {
         unsynced: vec![Partition(0)],
         held: BTreeMap::from([(Partition(0), held)]),
         sync: Some(WorkerReport {
@@ -114,17 +119,19 @@ fn who_syncs_lacks_at_least_what_others_hold_more() {
             ..WorkerReport::idle(Worker::Migration)
         }),
         comparison_left_s: Some(2),
-        ..whole()
+        ..in_sync()
     };
-    let told = judged(Some(syncing.clone()));
-    let [lack] = &told.lacks[..] else { panic!("{told:?}") };
+    let report = assessed(Some(syncing.clone()));
+    let [lack] = &report.lacks[..] else {
+        panic!("{report:?}")
+    };
     assert_eq!((lack.why, lack.partitions, lack.left_s), (Reason::Syncing, 1, Some(32)));
     assert_eq!((lack.missing.at_least.rows, lack.missing.at_least.bytes), (3, 380));
-    assert_eq!(told.missing().at_most.rows, 5);
-    // Others counted later: it may have been told of what they found more.
-    let earlier = Evidence {
+    assert_eq!(report.missing().at_most.rows, 5);
+    // The other nodes counted later, so this node may have received their additional rows since its own count.
+    let earlier = ReplicaReport {
         held: BTreeMap::from([(Partition(0), count(2, 120, 69))]),
         ..syncing
     };
-    assert_eq!(judged(Some(earlier)).missing().at_least, Amount::default());
+    assert_eq!(assessed(Some(earlier)).missing().at_least, Amount::default());
 }

@@ -1,11 +1,11 @@
-//! Tests of `inventory::returning`.
+//! Tests of `inventory::reclaimable`.
 
-use trellis_cluster::inventory::returning::{ByTime, Findings};
+use trellis_cluster::inventory::reclaimable::{ByTime, ReclaimableBlocks};
 use trellis_spec::row::BlockName;
 
 #[test]
-fn a_block_comes_back_when_the_last_of_its_versions_is_gone() {
-    let (mut found, block) = (Findings::default(), |number| BlockName([number; 32]));
+fn block_is_reclaimable_when_its_last_version_is_deleted() {
+    let (mut found, block) = (ReclaimableBlocks::default(), |number| BlockName([number; 32]));
     found.mark(block(0), 1);
     found.begin_marks();
     found.mark(block(1), 1_500_000);

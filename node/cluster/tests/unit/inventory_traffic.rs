@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 use trellis_cluster::inventory::traffic::{INTERVAL_MS, INTERVALS, Sample, TrafficHistory};
-use trellis_s3api::front::Served;
+use trellis_s3api::front::RequestMetrics;
 
-fn served(status: u16, took: Duration) -> Served {
-    Served {
+fn served(status: u16, took: Duration) -> RequestMetrics {
+    RequestMetrics {
         operation: "GetObject",
         status,
         took,

@@ -7,7 +7,7 @@ use trellis_env::simulation::Simulation;
 use trellis_spec::layout::Partition;
 
 #[test]
-fn a_run_has_a_rate_an_estimate_and_an_end() {
+fn worker_run_reports_its_rate_estimate_and_state() {
     Simulation::run(1, |simulation| async move {
         let (env, workers) = (simulation.node("node").env(), Workers::default());
         assert_eq!(workers.of(&env, Worker::Migration), None);
@@ -24,8 +24,8 @@ fn a_run_has_a_rate_an_estimate_and_an_end() {
         workers.step(Worker::Migration);
         let later = workers.of(&env, Worker::Migration).unwrap();
         assert_eq!((later.seconds_left, later.partitions.len()), (Some(30), 0));
-        workers.failed(&env, Worker::Migration, &"too few nodes answer");
-        workers.pause(&env, Worker::Migration, "too few nodes answer".to_owned());
+        workers.failed(&env, Worker::Migration, &"too few nodes responded");
+        workers.pause(&env, Worker::Migration, "too few nodes responded".to_owned());
         simulation.sleep(Duration::from_secs(10)).await;
         let paused = workers.of(&env, Worker::Migration).unwrap();
         assert_eq!(

@@ -12,7 +12,7 @@ use trellis_strategies::any_value;
 
 proptest! {
     #[test]
-    fn what_is_written_down_of_peers_comes_back(peers in any_value::<BTreeMap<PeerId, (u64, u64)>>()) {
+    fn stored_peer_positions_round_trip(peers in any_value::<BTreeMap<PeerId, (u64, u64)>>()) {
         let remembered = |(peer, (incarnation, commits))| (peer, Position { incarnation, commits });
         let mut logs = PeerLogs {
             peers: peers.into_iter().map(remembered).collect(),
@@ -34,7 +34,7 @@ fn greeting(life: u64, opened_at: u64, commits: u64) -> Greeting {
 }
 
 #[test]
-fn there_is_a_limit_to_what_is_remembered_but_not_of_those_that_count() {
+fn tracked_peers_are_bounded_except_for_needed_ones() {
     let peer = |number: u64| {
         let mut key = [0; 32];
         key[..8].copy_from_slice(&number.to_be_bytes());
@@ -44,25 +44,25 @@ fn there_is_a_limit_to_what_is_remembered_but_not_of_those_that_count() {
     logs.need(BTreeSet::from([peer(0), peer(1)]));
     let all = PEERS_MAX as u64 + 10;
     for number in 0..all {
-        assert_eq!(logs.judge(peer(number), &greeting(1, 5, 5)), None);
+        assert_eq!(logs.check_greeting(peer(number), &greeting(1, 5, 5)), None);
     }
     assert_eq!(logs.peers.len(), PEERS_MAX + 2);
-    assert_eq!(logs.judge(peer(1), &greeting(2, 4, 4)), Some(5));
+    assert_eq!(logs.check_greeting(peer(1), &greeting(2, 4, 4)), Some(5));
     assert_eq!(
-        logs.judge(peer(all - 1), &greeting(2, 4, 4)),
+        logs.check_greeting(peer(all - 1), &greeting(2, 4, 4)),
         Some(5),
-        "the last to come"
+        "the newest peer is tracked"
     );
 }
 
 #[test]
-fn that_a_copy_runs_elsewhere_is_kept() {
+fn detected_duplicate_is_persisted() {
     let home = tempfile::tempdir().unwrap();
     let file = home.path().join("peers");
     let mut logs = PeerLogs::load(file.clone()).unwrap();
     assert_eq!(logs.copy(), None);
-    logs.note_copy(20);
-    logs.note_copy(15);
+    logs.record_duplicate(20);
+    logs.record_duplicate(15);
     let (to, text) = logs.take_unsaved_copy().unwrap();
     secret_file::write_public(&to, &text).unwrap();
     assert_eq!(logs.take_unsaved_copy(), None, "nothing changed");
@@ -71,35 +71,39 @@ fn that_a_copy_runs_elsewhere_is_kept() {
 }
 
 #[test]
-fn a_life_that_begins_before_what_is_remembered_is_told_so() {
+fn incarnation_that_starts_before_the_recorded_position_is_rejected() {
     let home = tempfile::tempdir().unwrap();
     let file = home.path().join("peers");
     let mut logs = PeerLogs::load(file.clone()).unwrap();
     let peer = PeerId([3; 32]);
-    assert_eq!(logs.judge(peer, &greeting(1, 1, 10)), None);
-    assert_eq!(logs.judge(peer, &greeting(1, 1, 20)), None, "the same life goes on");
-    let late = logs.judge(peer, &greeting(1, 1, 0));
+    assert_eq!(logs.check_greeting(peer, &greeting(1, 1, 10)), None);
+    assert_eq!(
+        logs.check_greeting(peer, &greeting(1, 1, 20)),
+        None,
+        "the same incarnation continues"
+    );
+    let late = logs.check_greeting(peer, &greeting(1, 1, 0));
     assert_eq!(
         (late, logs.peers[&peer].commits),
         (None, 20),
-        "greetings may overtake each other"
+        "status messages may be reordered"
     );
     assert_eq!(
-        logs.judge(peer, &greeting(2, 21, 21)),
+        logs.check_greeting(peer, &greeting(2, 21, 21)),
         None,
-        "an orderly or other restart"
+        "a normal restart"
     );
     assert_eq!(
-        logs.judge(peer, &greeting(3, 20, 90)),
+        logs.check_greeting(peer, &greeting(3, 20, 90)),
         Some(21),
-        "an older copy, however busy it was since"
+        "a stale copy, regardless of its later commits"
     );
     let (to, text) = logs.take_unsaved().unwrap();
     secret_file::write_public(&to, &text).unwrap();
     assert_eq!(logs.take_unsaved(), None, "nothing changed");
     let mut again = PeerLogs::load(file.clone()).unwrap();
     assert_eq!(again.peers, logs.peers);
-    assert_eq!(again.judge(peer, &greeting(4, 20, 20)), Some(21));
+    assert_eq!(again.check_greeting(peer, &greeting(4, 20, 20)), Some(21));
     std::fs::write(&file, "nonsense\n").unwrap();
     assert!(matches!(PeerLogs::load(file), Err(SecretFileError::Malformed { .. })));
 }

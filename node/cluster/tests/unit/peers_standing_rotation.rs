@@ -1,7 +1,7 @@
-//! Tests of `peers::standing::rotation`.
+//! Tests of `peers::trust::rotation`.
 
 use std::time::Duration;
-use trellis_cluster::peers::standing::rotation::{RETRY, Schedule};
+use trellis_cluster::peers::trust::rotation::{RETRY, Schedule};
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -13,11 +13,11 @@ use trellis_spec::register::{Cell, Fetch};
 use trellis_spec::row::RowKey;
 use trellis_spec::stamp::Stamp;
 use trellis_spec::tombstone::Periods;
-use trellis_storage::{Flush, MemoryDisk, MemoryRows, Room};
+use trellis_storage::{Flush, MemoryDisk, MemoryRows, SpaceClass};
 
 proptest! {
     #[test]
-    fn physical_keys_tell_their_epoch_and_sort_by_it(rows in any::<[(u16, u64, Vec<u8>); 2]>()) {
+    fn physical_keys_encode_their_epoch_and_sort_by_it(rows in any::<[(u16, u64, Vec<u8>); 2]>()) {
         let rows = rows.map(|(partition, entered, key)| {
             let (partition, entered) = (Partition(partition), LayoutVersion(entered));
             (PartitionEpoch { partition, entered }, key)
@@ -29,7 +29,7 @@ proptest! {
 }
 
 #[test]
-fn whatever_a_crash_leaves_there_is_the_tombstone_or_its_floor() {
+fn crash_leaves_either_the_tombstone_or_its_purge_watermark() {
     Simulation::run(1, |simulation| async move {
         let env = simulation.node("node").env();
         let epoch = |entered| PartitionEpoch {
@@ -54,12 +54,13 @@ fn whatever_a_crash_leaves_there_is_the_tombstone_or_its_floor() {
             for (time, key) in (1..).zip(&keys) {
                 let none = Cell::default();
                 let mut rows = cells.lock(epoch(3).partition);
-                rows.replace(epoch(3), key, &none, tombstone(time), Room::New).unwrap();
+                rows.replace(epoch(3), key, &none, tombstone(time), SpaceClass::New)
+                    .unwrap();
             }
             rows.flush();
             for (time, key) in (1..).zip(&keys) {
                 let mut locked = cells.lock(epoch(3).partition);
-                locked.forget(epoch(3), &[key], Stamp::new(time, 1)).unwrap();
+                locked.purge(epoch(3), &[key], Stamp::new(time, 1)).unwrap();
                 if time == gone as u64 {
                     rows.flush();
                 }
@@ -72,8 +73,12 @@ fn whatever_a_crash_leaves_there_is_the_tombstone_or_its_floor() {
                 let cell = cells.load(epoch(3), key, Fetch::Full).unwrap().value;
                 assert_eq!(cell.accepted.is_none(), number < gone, "{gone}");
             }
-            assert_eq!(cells.floor(epoch(4)).unwrap().value, None, "who enters again has none");
-            // A partition's epoch with nothing but a floor is found and cleared too.
+            assert_eq!(
+                cells.floor(epoch(4)).unwrap().value,
+                None,
+                "a new epoch has no purge watermark"
+            );
+            // An epoch that contains only a purge watermark is also found and cleared.
             assert_eq!(cells.next_epoch(epoch(0)).unwrap(), Some(epoch(3)));
             while cells.lock(epoch(3).partition).clear(epoch(3), 2).unwrap() > 0 {}
             assert_eq!(cells.next_epoch(epoch(0)).unwrap(), None);

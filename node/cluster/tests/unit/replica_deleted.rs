@@ -1,10 +1,10 @@
-//! Tests of `replica::deleted`.
+//! Tests of `replica::tombstone_runs`.
 
 use std::sync::Arc;
 
 use trellis_cluster::common::keyspace::PartitionEpoch;
 use trellis_cluster::replica::cells::Cells;
-use trellis_cluster::replica::deleted::Stretch;
+use trellis_cluster::replica::tombstone_runs::CachedRun;
 use trellis_env::simulation::Simulation;
 use trellis_spec::layout::Partition;
 use trellis_spec::listing::Tombstones;
@@ -12,12 +12,12 @@ use trellis_spec::register::{Accepted, Cell, Content, Fetch, OpId};
 use trellis_spec::row::{BucketId, BucketName, Row};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::tombstone::Periods;
-use trellis_storage::{Flush, MemoryDisk, MemoryRows, Room};
+use trellis_storage::{Flush, MemoryDisk, MemoryRows, SpaceClass};
 
 const ROWS: u64 = 3000;
 
 #[test]
-fn what_is_remembered_is_what_the_rows_say_and_spares_reading_them() {
+fn cached_tombstone_ranges_match_the_rows_and_save_scans() {
     Simulation::run(1, |simulation| async move {
         let env = simulation.node("node").env();
         let (rows, _) = MemoryRows::open(&MemoryDisk::new(), env.clone(), Flush::ByHand).unwrap();
@@ -38,12 +38,14 @@ fn what_is_remembered_is_what_the_rows_say_and_spares_reading_them() {
                 promised: ballot,
                 accepted,
             };
-            lock().replace(epoch, &key(number), &before, after, Room::New).unwrap();
+            lock()
+                .replace(epoch, &key(number), &before, after, SpaceClass::New)
+                .unwrap();
         };
         let steps = |from, to, limit| {
-            let (mut passed, mut wanted) = (Stretch::default(), Tombstones::default());
+            let (mut passed, mut wanted) = (CachedRun::default(), Tombstones::default());
             passed.end = key(from);
-            let mut step = || lock().pass_deleted(epoch, &mut passed, &key(to), limit).unwrap();
+            let mut step = || lock().skip_tombstones(epoch, &mut passed, &key(to), limit).unwrap();
             let (steps, until) = (1..ROWS)
                 .find_map(|steps| Some((steps, step().break_value()?)))
                 .unwrap();
@@ -60,7 +62,7 @@ fn what_is_remembered_is_what_the_rows_say_and_spares_reading_them() {
             write(live, Content::Value(Row::Name(BucketName { bucket })));
             steps(pick(ROWS / 2), pick(2 * ROWS), pick(ROWS));
             write(live, Content::Tombstone);
-            lock().forget(epoch, &[&key(pick(ROWS))], Stamp::ZERO).unwrap();
+            lock().purge(epoch, &[&key(pick(ROWS))], Stamp::ZERO).unwrap();
             steps(pick(ROWS / 2), pick(2 * ROWS), pick(ROWS));
         }
     });

@@ -10,9 +10,9 @@ use trellis_spec::row::{Row, Summary};
 use trellis_strategies::any_value;
 
 proptest! {
-    /// Older nodes send heads, from which the same has to come.
+    /// Older nodes send a row's metadata instead of its summary, and both must give the same result.
     #[test]
-    fn a_stored_row_and_its_head_have_the_same_summary(
+    fn stored_row_and_its_metadata_have_the_same_summary(
         (cell, key) in any_value::<(Cell<Object>, AccessKey)>(),
         headers in proptest::collection::btree_map("x-amz-(checksum-(type|crc32c|crc64nvme|sha1)|storage-class)", "[A-Z_]*", 0..4),
         is_extended in any::<bool>(),

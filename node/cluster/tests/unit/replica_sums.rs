@@ -1,15 +1,15 @@
-//! Tests of `replica::sums`.
+//! Tests of `replica::totals`.
 
 use std::sync::Arc;
 
-use trellis_cluster::common::kept::Read;
 use trellis_cluster::common::keyspace::PartitionEpoch;
+use trellis_cluster::common::running_total::ScanProgress;
 use trellis_cluster::replica::cells::Cells;
-use trellis_cluster::replica::sums::Sum;
+use trellis_cluster::replica::totals::RowSum;
 use trellis_env::Env;
 use trellis_env::seeded::NodeRules;
 use trellis_env::simulation::Simulation;
-use trellis_spec::digest::comparison::Summed;
+use trellis_spec::digest::comparison::DigestScope;
 use trellis_spec::digest::leaves::Tree;
 use trellis_spec::layout::{LayoutVersion, Partition};
 use trellis_spec::quorum::NodeId;
@@ -19,7 +19,7 @@ use trellis_spec::row::Row;
 use trellis_spec::row::{BucketId, BucketName, RowKey};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::tombstone::Periods;
-use trellis_storage::{Flush, MemoryDisk, MemoryRows, Room};
+use trellis_storage::{Flush, MemoryDisk, MemoryRows, SpaceClass};
 
 const EPOCH: PartitionEpoch = PartitionEpoch {
     partition: Partition(7),
@@ -28,8 +28,8 @@ const EPOCH: PartitionEpoch = PartitionEpoch {
 const ME: NodeId = NodeId(5);
 const AGE_US: u64 = 4_000;
 
-/// One node's rows, and what is done to them.
-struct Life {
+/// One node's rows, and random operations on them.
+struct Fixture {
     env: Env,
     disk: MemoryDisk,
     rows: Arc<MemoryRows>,
@@ -44,12 +44,12 @@ fn open(env: &Env, disk: &MemoryDisk) -> (Arc<MemoryRows>, Cells) {
     (rows.clone(), Cells::new(rows, Periods::of_age(AGE_US)))
 }
 
-impl Life {
+impl Fixture {
     fn begin(env: Env, seed: u64) -> Self {
         let disk = MemoryDisk::new();
         let (rows, cells) = open(&env, &disk);
         let now_us = 1_000_000;
-        Life {
+        Fixture {
             env,
             disk,
             rows,
@@ -87,10 +87,10 @@ impl Life {
 
     fn replace(&self, key: &[u8], before: &Cell<Row>, after: Cell<Row>) {
         let mut rows = self.cells.lock(EPOCH.partition);
-        rows.replace(EPOCH, key, before, after, Room::New).unwrap();
+        rows.replace(EPOCH, key, before, after, SpaceClass::New).unwrap();
     }
 
-    /// Something of what happens to a node.
+    /// Performs a random operation, or injects a crash.
     fn step(&mut self) {
         let key = self.key();
         let before = self.cell(&key);
@@ -112,11 +112,15 @@ impl Life {
             }
             70..78 => {
                 let mut rows = self.cells.lock(EPOCH.partition);
-                rows.forget(EPOCH, &[&key, &self.key(), &key], Stamp::ZERO).unwrap();
+                rows.purge(EPOCH, &[&key, &self.key(), &key], Stamp::ZERO).unwrap();
             }
             78..96 => {
-                let read = self.cells.lock(EPOCH.partition).read_on(EPOCH, self.now_us).unwrap();
-                assert_ne!(read, Read::Differing, "seed {}", self.seed);
+                let read = self
+                    .cells
+                    .lock(EPOCH.partition)
+                    .advance_scan(EPOCH, self.now_us)
+                    .unwrap();
+                assert_ne!(read, ScanProgress::Mismatch, "seed {}", self.seed);
             }
             96..98 => self.now_us += AGE_US / 7,
             98 => self.rows.flush(),
@@ -132,22 +136,22 @@ impl Life {
         self.cells.periods.compared_since(self.now_us)
     }
 
-    /// What replicas compare, and what syncs look at.
-    fn asked(&self) -> [Summed; 2] {
+    /// The digest scopes of anti-entropy repair and of syncs.
+    fn scopes(&self) -> [DigestScope; 2] {
         let tombstones_since_us = self.since_us();
-        [Summed::Values { tombstones_since_us }, Summed::Everything]
+        [DigestScope::Values { tombstones_since_us }, DigestScope::Everything]
     }
 
-    fn kept(&self) -> Option<[Sum; 2]> {
+    fn kept(&self) -> Option<[RowSum; 2]> {
         let mut rows = self.cells.lock(EPOCH.partition);
-        let [values, everything] = self.asked().map(|summed| rows.sum(EPOCH, summed, ME, self.now_us));
+        let [values, everything] = self.scopes().map(|summed| rows.sum(EPOCH, summed, ME, self.now_us));
         Some([values?.value, everything?.value])
     }
 
-    /// The same, made by reading everything at once.
-    fn read(&self) -> [Sum; 2] {
+    /// Recomputes both digests from a full scan.
+    fn read(&self) -> [RowSum; 2] {
         let range = self.cells.scan(EPOCH, b"", None, 1_000, usize::MAX).unwrap().value;
-        let (mut sums, mut apart) = (<[Sum; 2]>::default(), Tree::default());
+        let (mut sums, mut apart) = (<[RowSum; 2]>::default(), Tree::default());
         for (key, cell) in range.cells {
             let is_compared =
                 |held: &Accepted<Row>| held.content.live().is_some() || held.ballot.time >= self.since_us();
@@ -166,16 +170,16 @@ impl Life {
 }
 
 #[test]
-fn whatever_happens_to_the_rows_what_is_kept_is_what_reading_them_comes_to() {
+fn incremental_digests_match_a_full_scan_after_any_operations() {
     let mut compared = 0;
     for seed in 0..8 {
         compared += Simulation::run(seed, |simulation| async move {
-            let mut life = Life::begin(simulation.node("node").env(), seed);
+            let mut fixture = Fixture::begin(simulation.node("node").env(), seed);
             let mut compared = 0;
             for step in 0..1_000 {
-                life.step();
-                if let Some(kept) = life.kept() {
-                    assert_eq!(kept, life.read(), "seed {seed}, step {step}");
+                fixture.step();
+                if let Some(kept) = fixture.kept() {
+                    assert_eq!(kept, fixture.read(), "seed {seed}, step {step}");
                     compared += 1;
                 }
             }
@@ -186,36 +190,37 @@ fn whatever_happens_to_the_rows_what_is_kept_is_what_reading_them_comes_to() {
 }
 
 #[test]
-fn a_row_that_vanished_is_found_when_rows_are_read_anew() {
+fn rescan_detects_a_lost_row() {
     Simulation::run(1, |simulation| async move {
-        let life = Life::begin(simulation.node("node").env(), 1);
+        let fixture = Fixture::begin(simulation.node("node").env(), 1);
         for number in 0..250 {
             let after = Cell {
                 promised: Stamp::ZERO,
-                accepted: Some(life.value()),
+                accepted: Some(fixture.value()),
             };
-            life.replace(format!("row {number:03}").as_bytes(), &Cell::default(), after);
+            fixture.replace(format!("row {number:03}").as_bytes(), &Cell::default(), after);
         }
         let read_all = |cells: &Cells| {
-            let read = || cells.lock(EPOCH.partition).read_on(EPOCH, life.now_us).unwrap();
-            std::iter::repeat_with(read).find(|read| *read != Read::Some)
+            let read = || cells.lock(EPOCH.partition).advance_scan(EPOCH, fixture.now_us).unwrap();
+            std::iter::repeat_with(read).find(|read| *read != ScanProgress::More)
         };
-        assert_eq!([read_all(&life.cells), read_all(&life.cells)], [Some(Read::All); 2]);
-        // Somebody else changes them, without the lock.
-        let other = Cells::new(life.rows.clone(), life.cells.periods);
+        assert_eq!(
+            [read_all(&fixture.cells), read_all(&fixture.cells)],
+            [Some(ScanProgress::Finished); 2]
+        );
+        // A second `Cells` changes the rows, bypassing the lock and the cached digests.
+        let other = Cells::new(fixture.rows.clone(), fixture.cells.periods);
         let mut keys = (0..250).map(|number| format!("row {number:03}").into_bytes());
         let is_live = |key: &RowKey| {
-            life.cell(key)
+            fixture
+                .cell(key)
                 .accepted
                 .is_some_and(|held| held.content.live().is_some())
         };
         let gone = keys.find(is_live).unwrap();
-        other
-            .lock(EPOCH.partition)
-            .forget(EPOCH, &[&gone], Stamp::ZERO)
-            .unwrap();
-        assert_eq!(read_all(&life.cells), Some(Read::Differing));
-        assert_eq!(life.kept().unwrap(), life.read());
-        assert_eq!(read_all(&life.cells), Some(Read::All));
+        other.lock(EPOCH.partition).purge(EPOCH, &[&gone], Stamp::ZERO).unwrap();
+        assert_eq!(read_all(&fixture.cells), Some(ScanProgress::Mismatch));
+        assert_eq!(fixture.kept().unwrap(), fixture.read());
+        assert_eq!(read_all(&fixture.cells), Some(ScanProgress::Finished));
     });
 }

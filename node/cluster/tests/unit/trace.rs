@@ -1,4 +1,4 @@
-//! What is recorded, and what a trace says of the rest.
+//! Sampling of rows, and gaps in a trace.
 
 use trellis_cluster::trace::recorder::{Recorder, frame};
 use trellis_spec::quorum::NodeId;
@@ -9,7 +9,7 @@ fn framed(record: &Record) -> Vec<u8> {
 }
 
 #[test]
-fn what_finds_no_room_is_counted_and_told() {
+fn records_that_do_not_fit_are_counted_as_lost() {
     let (each, fit) = (framed(&Record::Lost(1)).len(), 100);
     let recorder = Recorder::new(NodeId(1), 7, fit * each, 100);
     for _ in 0..=fit + 5 {
@@ -23,20 +23,20 @@ fn what_finds_no_room_is_counted_and_told() {
 }
 
 #[test]
-fn a_trace_goes_on_with_what_is_known_behind_what_is_missing() {
+fn preamble_follows_a_gap() {
     let recorder = Recorder::new(NodeId(1), 7, 0, 100);
-    assert_eq!(recorder.going_on(vec![9], 0), vec![9]);
-    recorder.go_on_with(|| Some(Record::Closed));
+    assert_eq!(recorder.append_preamble(vec![9], 0), vec![9]);
+    recorder.set_preamble(|| Some(Record::Closed));
     assert_eq!(
-        recorder.going_on(vec![9], 0),
+        recorder.append_preamble(vec![9], 0),
         [vec![9], framed(&Record::Closed)].concat()
     );
     let both = [framed(&Record::Lost(3)), framed(&Record::Closed)].concat();
-    assert_eq!(recorder.going_on(Vec::new(), 3), both);
+    assert_eq!(recorder.append_preamble(Vec::new(), 3), both);
 }
 
 #[test]
-fn the_share_of_rows_is_about_what_was_said() {
+fn share_of_traced_rows_matches_the_percentage() {
     let wanted = |percent| {
         let recorder = Recorder::new(NodeId(1), 7, 0, percent);
         (0..10_000_u32).filter(|key| recorder.wants(&key.to_be_bytes())).count()

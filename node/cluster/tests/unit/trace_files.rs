@@ -3,7 +3,7 @@
 use proptest::prelude::{any, prop_assert_eq, proptest};
 use std::fs::OpenOptions;
 use std::path::Path;
-use trellis_cluster::trace::files::{Parts, TraceFiles, TraceSettings, WAITING_MAX_BYTES, name, number};
+use trellis_cluster::trace::files::{PartWriter, TraceFiles, TraceSettings, WAITING_MAX_BYTES, name, number};
 use trellis_cluster::trace::recorder::Recorder;
 use trellis_spec::layout::{LayoutVersion, Partition};
 use trellis_spec::quorum::NodeId;
@@ -30,7 +30,7 @@ fn sizes(folder: &Path) -> Vec<(String, u64)> {
 
 proptest! {
     #[test]
-    fn a_part_is_known_by_its_name((node, other, part) in any::<(u64, u64, u64)>()) {
+    fn part_number_is_parsed_from_its_file_name((node, other, part) in any::<(u64, u64, u64)>()) {
         let path = Path::new("traces").join(name(NodeId(node), part));
         prop_assert_eq!(number(&path, NodeId(node)), Some(part));
         prop_assert_eq!(number(&path, NodeId(other)), Some(part).filter(|_| other == node));
@@ -38,12 +38,12 @@ proptest! {
 }
 
 #[test]
-fn the_oldest_parts_make_room_and_lives_are_numbered_on() {
+fn oldest_parts_are_deleted_and_numbering_continues_after_a_restart() {
     let home = tempfile::tempdir().unwrap();
     let settings = settings(home.path(), 4096);
     for life in 0..2 {
         let recorder = Recorder::new(NodeId(0xabc), life, WAITING_MAX_BYTES, 100);
-        let mut parts = Parts::open(recorder.clone(), &settings).unwrap();
+        let mut parts = PartWriter::open(recorder.clone(), &settings).unwrap();
         for _ in 0..60 {
             (0..10).for_each(|_| recorder.record(&Record::Lost(300)));
             parts.write(&recorder.take()).unwrap();
@@ -60,7 +60,7 @@ fn framed(record: &Record) -> Vec<u8> {
     recorder.take()
 }
 
-/// A record that takes this much.
+/// A record with a key of this length.
 fn copied(length: usize) -> Record {
     Record::Copied {
         partition: Partition(1),
@@ -70,11 +70,11 @@ fn copied(length: usize) -> Record {
 }
 
 #[test]
-fn behind_what_could_not_be_written_the_next_part_says_what_is_known() {
+fn failed_write_starts_a_new_part_with_the_preamble() {
     let home = tempfile::tempdir().unwrap();
     let recorder = Recorder::new(NodeId(1), 9, WAITING_MAX_BYTES, 100);
-    recorder.go_on_with(|| Some(copied(9)));
-    let mut parts = Parts::open(recorder.clone(), &settings(home.path(), 1 << 20)).unwrap();
+    recorder.set_preamble(|| Some(copied(9)));
+    let mut parts = PartWriter::open(recorder.clone(), &settings(home.path(), 1 << 20)).unwrap();
     for lost in 1..=2 {
         let full = OpenOptions::new().write(true).open("/dev/full").unwrap();
         parts.open = Some((full, 0));
@@ -91,11 +91,11 @@ fn behind_what_could_not_be_written_the_next_part_says_what_is_known() {
 }
 
 #[test]
-fn behind_what_found_no_room_the_same_part_says_what_is_known() {
+fn buffer_overflow_writes_the_preamble_to_the_same_part() {
     let home = tempfile::tempdir().unwrap();
     let recorder = Recorder::new(NodeId(1), 9, 0, 100);
-    recorder.go_on_with(|| Some(copied(9)));
-    let mut parts = Parts::open(recorder.clone(), &settings(home.path(), 1 << 20)).unwrap();
+    recorder.set_preamble(|| Some(copied(9)));
+    let mut parts = PartWriter::open(recorder.clone(), &settings(home.path(), 1 << 20)).unwrap();
     (0..3).for_each(|_| recorder.record(&Record::Closed));
     parts.write_some();
     let written = std::fs::read(home.path().join(name(NodeId(1), 1))).unwrap();
@@ -104,18 +104,18 @@ fn behind_what_found_no_room_the_same_part_says_what_is_known() {
 }
 
 #[test]
-fn a_part_whose_opening_is_longer_than_parts_are_holds_as_much_as_others() {
+fn long_header_does_not_reduce_the_capacity_of_a_part() {
     let home = tempfile::tempdir().unwrap();
     let recorder = Recorder::new(NodeId(1), 9, WAITING_MAX_BYTES, 100);
-    recorder.go_on_with(|| Some(copied(1024)));
-    let mut parts = Parts::open(recorder, &settings(home.path(), 4096)).unwrap();
-    parts.begin().unwrap();
+    recorder.set_preamble(|| Some(copied(1024)));
+    let mut parts = PartWriter::open(recorder, &settings(home.path(), 4096)).unwrap();
+    parts.start_part().unwrap();
     (0..10).for_each(|_| parts.write(&framed(&copied(9))).unwrap());
     assert_eq!(parts.part, 2, "{:?}", sizes(home.path()));
 }
 
 #[test]
-fn what_was_recorded_is_in_the_file_when_the_trace_is_closed() {
+fn close_flushes_all_records() {
     let home = tempfile::tempdir().unwrap();
     let files = TraceFiles::start(NodeId(1), 9, &settings(home.path(), 1 << 20)).unwrap();
     let recorder = files.recorder();
@@ -124,7 +124,7 @@ fn what_was_recorded_is_in_the_file_when_the_trace_is_closed() {
     let written = std::fs::read(home.path().join(name(NodeId(1), 1))).unwrap();
     assert!(written.starts_with(&recorder.opening(0)));
     assert_eq!(written.len(), recorder.opening(0).len() + 2 * 4 + 2 + 1);
-    // Without its end if the node did not stop in order.
+    // Without a clean shutdown, the closing record is missing.
     drop(TraceFiles::start(NodeId(1), 9, &settings(home.path(), 1 << 20)).unwrap());
     let written = std::fs::read(home.path().join(name(NodeId(1), 2))).unwrap();
     assert_eq!(written, recorder.opening(0));

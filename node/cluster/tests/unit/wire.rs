@@ -20,16 +20,16 @@ fn cell() -> Cell<Row> {
     }
 }
 
-/// These bytes lie on disks: if this test fails, old rows have become unreadable.
+/// This encoding is stored on disks. If this test fails, existing rows have become unreadable.
 #[test]
-fn a_row_has_these_bytes() {
+fn row_encoding_is_stable() {
     let expected = [&[1, 172, 2, 2, 1, 172, 2, 2][..], &[9; 16], &[0, 0, 6], &[1; 16]].concat();
     assert_eq!(encode(&cell())[..], expected[..]);
     assert_eq!(decode::<Cell<Row>>(&expected), Ok(cell()));
 }
 
 #[test]
-fn what_is_not_a_record_is_told_apart() {
+fn invalid_records_give_distinct_errors() {
     assert_eq!(decode::<Cell<Row>>(&[]), Err(DecodeError::Empty));
     assert_eq!(decode::<Cell<Row>>(&[7, 0]), Err(DecodeError::Version(7)));
     assert!(matches!(decode::<Cell<Row>>(&[1, 172]), Err(DecodeError::Damaged(_))));

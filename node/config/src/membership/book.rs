@@ -1,12 +1,12 @@
-//! What a node knows of where the others are.
+//! A node's address book: the addresses of all known nodes.
 //!
-//! Every node writes its own entry ([`Contact`]) and numbers it; of two entries of one node the one with the higher
-//! number is the newer. Entries travel from node to node; nobody changes another one's. A node that moved finds its old
-//! entry in its own book, or hears it from others, and outnumbers it.
+//! Each node writes only its own entry ([`Contact`]), and increments its number with every change. Entries spread by
+//! gossip, and the higher number wins. A node that has moved finds its old entry on its disk or receives it from a
+//! peer, and supersedes it with a higher number.
 //!
-//! People can have the cluster forget a node. That is an entry of the node as well, the last one ([`Contact::farewell`]): it
-//! has no address, and outnumbers all that others may still tell of the node. A node that runs outnumbers it in turn, as any
-//! entry that it did not make itself, and is a member again.
+//! When an operator has the cluster forget a node, a tombstone replaces that node's entry ([`Contact::tombstone`]). It
+//! has no address, and supersedes all entries of the node that may still circulate. If the node is running, it
+//! supersedes the tombstone in turn, like any entry that it did not write, and so becomes a member again.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, SocketAddr};
@@ -20,111 +20,117 @@ use trellis_link::PeerId;
 
 use crate::address::{Hint, is_address};
 
-/// Nodes that are remembered.
+/// The maximum number of nodes in an address book.
 pub const CONTACTS_MAX: usize = 1_024;
-/// Nodes of which it is remembered that they were forgotten.
+/// The maximum number of forgotten nodes that are tracked.
 const FORGOTTEN_MAX: usize = CONTACTS_MAX;
-/// The last bits of the number of an entry that says that a node is forgotten. No node counts that far.
-const FAREWELL: u64 = 0xffff_ffff;
-/// A node that no layout needs and that was not heard of for so long is forgotten. A restart begins to count again.
+/// The low bits of a tombstone's number. A node's own changes never reach this count.
+const TOMBSTONE_BITS: u64 = 0xffff_ffff;
+/// A node that no layout needs is forgotten after it has not been seen for this long. A restart resets the timer.
 const UNSEEN_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
-/// Addresses of one node.
+/// The maximum number of addresses of one node.
 const ADDRESSES_MAX: usize = 4;
 
 const HOST_MAX_BYTES: usize = 64;
-/// What others remember of an earlier life of a node is outnumbered once, or twice if they remember different ones. Who goes on
-/// after that is alive.
-const OUTNUMBERED_MIN: u32 = 3;
+/// A node that has had to supersede its own entry this many times has a running duplicate. Entries from earlier
+/// incarnations account for only one time, or two if peers hold different ones.
+const DUPLICATE_MIN_CONFLICTS: u32 = 3;
 
-/// What a node says of itself.
+/// A node's entry in the address book, written by the node itself.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Contact {
-    /// Who.
+    /// The node's ID.
     pub name: NodeName,
-    /// Counts the entries that the node made of itself.
+    /// The version of the entry. The higher number wins.
     pub number: u64,
-    /// Where it is dialed, likeliest first; nothing if it does not know.
+    /// The node's addresses, most likely first. Empty if the node does not know its address.
     pub addresses: Vec<String>,
-    /// What its machine calls itself.
+    /// The host name of the node's machine.
     pub host: String,
 }
 
-/// What lies on the disk.
+/// The persistent part of an address book.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Written {
+pub struct StoredContacts {
     pub(super) mine: Option<Contact>,
     pub(super) contacts: Vec<Contact>,
     pub(super) introduced: Vec<Hint>,
 }
 
-/// What a node knows of where the others are.
+/// The addresses of all known nodes, including this one.
 #[derive(Debug)]
-pub struct Book {
+pub struct AddressBook {
     mine: Contact,
-    whereabouts: Whereabouts,
+    address_source: AddressSource,
     contacts: BTreeMap<PeerId, Contact>,
     introduced: Vec<Hint>,
     configured: Vec<Hint>,
-    /// When a node itself was last heard, in monotonic time, or else when this node first learned of it.
+    /// The monotonic time of the last direct contact with each node or, failing that, at which it became known.
     seen: BTreeMap<PeerId, Duration>,
-    /// Who was forgotten, with the number of the entry, oldest first: others may still tell of them.
+    /// The expired nodes and the numbers of their entries, oldest first. This keeps gossip from restoring them.
     forgotten: VecDeque<(PeerId, u64)>,
-    /// Counts changes.
+    /// Incremented with every change.
     revision: u64,
-    /// The results of [`Book::digest`] and [`Book::peers`], cached until the next change.
+    /// The results of [`AddressBook::digest`] and [`AddressBook::peers`], cached until the next change.
     digest: OnceLock<[u8; 32]>,
     peers: OnceLock<BTreeSet<PeerId>>,
-    /// How often somebody outnumbered this node's own entry.
-    outnumbered: u32,
-    /// Who did, if that cannot have been an earlier life of this node.
+    /// The number of times that a received entry conflicted with this node's own.
+    conflicts: u32,
+    /// The latest conflicting entry, if it cannot be from an earlier incarnation of this node.
     double: Option<Contact>,
-    /// The cluster had forgotten this node.
+    /// Whether this node has received a tombstone for itself.
     was_dismissed: bool,
 }
 
-/// How a node knows its own addresses.
+/// The source of a node's own addresses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Whereabouts {
-    /// The configuration says so.
+enum AddressSource {
+    /// The configuration specifies them.
     Configured,
-    /// Others saw it there, now or in an earlier life.
+    /// A peer observed the address, in this incarnation or an earlier one.
     Observed,
 }
 
-/// Why nobody was introduced. Nothing was changed.
+/// The reason why a node's address was not added. Nothing was changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum IntroduceError {
-    /// The address is none.
+    /// The address is malformed.
     #[error("the address must be host:port, such as garden.example.org:3901")]
     Address,
-    /// It is this node.
+    /// The node is this node.
     #[error("that is this node itself; specify a different node")]
     Self_,
-    /// There is no room.
+    /// The limit of known nodes has been reached.
     #[error("the limit of {CONTACTS_MAX} known nodes has been reached")]
     Full,
 }
 
-/// Why a node is not forgotten. Nothing was changed.
+/// The reason why a node was not forgotten. Nothing was changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ForgetError {
-    /// There is no room.
+    /// The limit of forgotten nodes has been reached.
     #[error("the limit of {FORGOTTEN_MAX} forgotten nodes has been reached")]
     Full,
 }
 
-impl Book {
-    /// The book of a node that begins a life. `configured` are the addresses of the configuration, which may name the
-    /// node itself; `addresses` are where it thinks it can be dialed.
-    pub fn open(written: Written, name: NodeName, addresses: Vec<String>, host: String, configured: Vec<Hint>) -> Self {
+impl AddressBook {
+    /// Restores the address book when a node starts. `addresses` are the node's own, or empty if it does not know them.
+    /// `configured` are the addresses from the configuration, which may include this node.
+    pub fn open(
+        written: StoredContacts,
+        name: NodeName,
+        addresses: Vec<String>,
+        host: String,
+        configured: Vec<Hint>,
+    ) -> Self {
         let mut contacts: BTreeMap<PeerId, Contact> = BTreeMap::new();
-        let sound = written.contacts.into_iter().filter(Contact::is_sound);
-        contacts.extend(sound.map(|contact| (contact.name.key, contact)));
+        let valid = written.contacts.into_iter().filter(Contact::is_valid);
+        contacts.extend(valid.map(|contact| (contact.name.key, contact)));
         contacts.remove(&name.key);
-        let whereabouts = match addresses.is_empty() {
-            true => Whereabouts::Observed,
-            false => Whereabouts::Configured,
+        let address_source = match addresses.is_empty() {
+            true => AddressSource::Observed,
+            false => AddressSource::Configured,
         };
         let mut mine = Contact {
             name,
@@ -132,18 +138,18 @@ impl Book {
             addresses,
             host,
         };
-        if let Some(before) = written.mine.filter(Contact::is_sound) {
+        if let Some(before) = written.mine.filter(Contact::is_valid) {
             mine.number = before.number;
-            if whereabouts == Whereabouts::Observed {
+            if address_source == AddressSource::Observed {
                 mine.addresses.clone_from(&before.addresses);
             }
             if mine != before {
                 mine.number = mine.number.saturating_add(1);
             }
         }
-        Book {
+        AddressBook {
             mine,
-            whereabouts,
+            address_source,
             contacts,
             introduced: written.introduced,
             configured,
@@ -152,15 +158,15 @@ impl Book {
             revision: 1,
             digest: OnceLock::new(),
             peers: OnceLock::new(),
-            outnumbered: 0,
+            conflicts: 0,
             double: None,
             was_dismissed: false,
         }
     }
 
-    /// What is to lie on the disk.
-    pub fn written(&self) -> Written {
-        Written {
+    /// The state to persist.
+    pub fn written(&self) -> StoredContacts {
+        StoredContacts {
             mine: Some(self.mine.clone()),
             contacts: self.contacts.values().cloned().collect(),
             introduced: self.introduced.clone(),
@@ -172,7 +178,7 @@ impl Book {
         &self.mine
     }
 
-    /// A number that rises with every change.
+    /// A number that increases with every change.
     pub fn revision(&self) -> u64 {
         self.revision
     }
@@ -182,7 +188,7 @@ impl Book {
         (self.digest, self.peers) = Default::default();
     }
 
-    /// The keys of [`Book::known`].
+    /// The keys of [`AddressBook::known`].
     pub(super) fn peers(&self) -> &BTreeSet<PeerId> {
         self.peers.get_or_init(|| self.known().into_keys().collect())
     }
@@ -193,7 +199,7 @@ impl Book {
         mine.chain(self.contacts.values()).cloned().collect()
     }
 
-    /// Two nodes whose digests are equal know the same.
+    /// A digest of all entries. Two nodes with equal digests have the same entries.
     pub fn digest(&self) -> [u8; 32] {
         *self.digest.get_or_init(|| self.compute_digest())
     }
@@ -210,19 +216,19 @@ impl Book {
         hash.finalize().into()
     }
 
-    /// Somebody answered, or asked.
+    /// Records direct contact with a peer, such as a request or a reply.
     pub fn see(&mut self, peer: PeerId, now: Duration) {
         self.seen.insert(peer, now);
         self.forgotten.retain(|(forgotten, _)| *forgotten != peer);
     }
 
-    /// For how long somebody was not seen; nothing while it is not known.
+    /// The time since a peer was last seen, or `None` if the peer is not tracked.
     pub fn unseen(&self, peer: PeerId, now: Duration) -> Option<Duration> {
         let seen = self.seen.get(&peer)?;
         Some(now.saturating_sub(*seen))
     }
 
-    /// Forgets those who are not needed and were not seen for long. Those of the configuration stay known by its word.
+    /// Forgets the nodes that are not needed and have not been seen for a long time. Configured addresses remain known.
     pub fn forget_unseen(&mut self, is_needed: impl Fn(PeerId) -> bool, now: Duration) {
         let known = self.peers().clone();
         self.seen.retain(|peer, _| known.contains(peer));
@@ -235,30 +241,31 @@ impl Book {
         }
     }
 
-    /// Has the whole cluster forget a node, no matter who tells of it. Returns whether it was known.
+    /// Writes a tombstone, which makes the whole cluster forget a node despite gossip about it. Returns `false` if the
+    /// node was already forgotten.
     pub fn dismiss(&mut self, name: NodeName) -> Result<bool, ForgetError> {
         if self.is_dismissed(name.key) && !self.known().contains_key(&name.key) {
             return Ok(false);
         }
         let before = self.contacts.get(&name.key);
-        let is_new = before.is_none_or(|before| !before.is_farewell());
+        let is_new = before.is_none_or(|before| !before.is_tombstone());
         if is_new && self.dismissed().count() >= FORGOTTEN_MAX {
             return Err(ForgetError::Full);
         }
-        // One more than an earlier farewell has, if there was one, so that it is news to all.
+        // The number must also exceed that of an earlier tombstone, so that all nodes accept the new one.
         let number = before.map_or(0, |before| before.number.saturating_add(1));
-        self.take(Contact::farewell(name, number));
+        self.take(Contact::tombstone(name, number));
         Ok(true)
     }
 
-    /// Those whom the cluster is to forget.
+    /// The nodes that have a tombstone.
     pub fn dismissed(&self) -> impl Iterator<Item = NodeName> {
-        let dismissed = self.contacts.values().filter(|contact| contact.is_farewell());
+        let dismissed = self.contacts.values().filter(|contact| contact.is_tombstone());
         dismissed.map(|contact| contact.name)
     }
 
     fn is_dismissed(&self, peer: PeerId) -> bool {
-        self.contacts.get(&peer).is_some_and(Contact::is_farewell)
+        self.contacts.get(&peer).is_some_and(Contact::is_tombstone)
     }
 
     fn forget(&mut self, peer: PeerId) {
@@ -279,9 +286,10 @@ impl Book {
         self.changed();
     }
 
-    /// Takes an entry that is newer than what is known. About itself, a node knows better.
+    /// Merges a received entry if it is newer than the stored one. A conflicting entry for this node is superseded
+    /// instead.
     pub fn hear(&mut self, contact: Contact) {
-        if !contact.is_sound() {
+        if !contact.is_valid() {
             return;
         }
         let key = contact.name.key;
@@ -290,18 +298,18 @@ impl Book {
             if is_ahead || contact.number == self.mine.number && contact != self.mine {
                 self.mine.number = contact.number + 1;
                 self.changed();
-                if contact.is_farewell() {
+                if contact.is_tombstone() {
                     self.was_dismissed = true;
                     return;
                 }
-                self.outnumbered = self.outnumbered.saturating_add(1);
-                self.double = Some(contact).filter(|_| self.outnumbered >= OUTNUMBERED_MIN);
+                self.conflicts = self.conflicts.saturating_add(1);
+                self.double = Some(contact).filter(|_| self.conflicts >= DUPLICATE_MIN_CONFLICTS);
             }
             return;
         }
         let is_newer = match self.contacts.get(&key) {
             Some(held) => contact.number > held.number,
-            None if contact.is_farewell() => self.dismissed().count() < FORGOTTEN_MAX,
+            None if contact.is_tombstone() => self.dismissed().count() < FORGOTTEN_MAX,
             None => self.contacts.len() - self.dismissed().count() < CONTACTS_MAX && !self.is_forgotten(&contact),
         };
         if is_newer {
@@ -310,43 +318,43 @@ impl Book {
     }
 
     fn take(&mut self, contact: Contact) {
-        if contact.is_farewell() {
+        if contact.is_tombstone() {
             self.introduced.retain(|hint| hint.name.key != contact.name.key);
         }
         self.contacts.insert(contact.name.key, contact);
         self.changed();
     }
 
-    /// Whether this node has heard, since this was asked last, that the cluster had forgotten it.
+    /// Whether this node has received a tombstone for itself since the last call.
     pub fn take_dismissal(&mut self) -> bool {
         std::mem::take(&mut self.was_dismissed)
     }
 
-    /// Who has spoken in this node's name since this was asked last, if anybody.
+    /// The entry of another process with this node's key, if one was detected since the last call.
     pub fn take_double(&mut self) -> Option<Contact> {
         self.double.take()
     }
 
-    /// Others may be slower to forget.
+    /// Whether this entry has already expired here. Peers that have not expired it yet may still send it.
     fn is_forgotten(&self, contact: &Contact) -> bool {
-        let is_it = |(peer, number): &(PeerId, u64)| *peer == contact.name.key && contact.number <= *number;
-        self.forgotten.iter().any(is_it)
+        let is_match = |(peer, number): &(PeerId, u64)| *peer == contact.name.key && contact.number <= *number;
+        self.forgotten.iter().any(is_match)
     }
 
-    /// A peer tells from where it sees this node: that may be of use to a node that does not know. What a peer on the same
-    /// machine sees serves others there, until one sees it from elsewhere.
+    /// Adopts the address at which a peer observes this node, unless the node has a configured or equally good address.
+    /// A loopback address serves peers on the same machine, and is kept only until a peer observes another one.
     pub fn seen_from(&mut self, observed: IpAddr, port: u16) {
         let held = self.mine.addresses.iter().filter_map(|address| address.parse().ok());
         let is_as_good = |at: SocketAddr| at.port() == port && (observed.is_loopback() || !at.ip().is_loopback());
-        let knows_better = held.into_iter().any(is_as_good);
-        if self.whereabouts == Whereabouts::Observed && !knows_better && !observed.is_unspecified() {
+        let has_address = held.into_iter().any(is_as_good);
+        if self.address_source == AddressSource::Observed && !has_address && !observed.is_unspecified() {
             self.mine.addresses = vec![SocketAddr::new(observed, port).to_string()];
             self.mine.number = self.mine.number.saturating_add(1);
             self.changed();
         }
     }
 
-    /// People say where somebody is.
+    /// Adds an address that an operator has specified.
     pub fn introduce(&mut self, hint: Hint) -> Result<(), IntroduceError> {
         if !is_address(&hint.address) {
             return Err(IntroduceError::Address);
@@ -363,19 +371,19 @@ impl Book {
         Ok(())
     }
 
-    /// Everybody who is known by name, with the addresses to try: what they say themselves, then what people say. Who is to be
-    /// forgotten is known only if people have introduced it again.
+    /// All known peers with their candidate addresses: first the ones that they advertise, then the introduced and
+    /// configured ones. A node with a tombstone is included only if an operator has introduced it again.
     pub fn known(&self) -> BTreeMap<PeerId, (NodeName, Vec<String>)> {
         let mut known: BTreeMap<PeerId, (NodeName, Vec<String>)> = BTreeMap::new();
-        let members = self.contacts.values().filter(|contact| !contact.is_farewell());
-        let said = members.flat_map(|contact| {
+        let members = self.contacts.values().filter(|contact| !contact.is_tombstone());
+        let advertised = members.flat_map(|contact| {
             let addresses = contact.addresses.iter().map(Some).chain([None]);
             addresses.map(|address| (contact.name, address))
         });
         let configured = self.configured.iter();
         let configured = configured.filter(|hint| !self.is_dismissed(hint.name.key));
         let hints = self.introduced.iter().chain(configured);
-        for (name, address) in said.chain(hints.map(|hint| (hint.name, Some(&hint.address)))) {
+        for (name, address) in advertised.chain(hints.map(|hint| (hint.name, Some(&hint.address)))) {
             let (_, addresses) = known.entry(name.key).or_insert_with(|| (name, Vec::new()));
             if let Some(address) = address.filter(|address| !addresses.contains(address)) {
                 addresses.push(address.clone());
@@ -385,29 +393,30 @@ impl Book {
         known
     }
 
-    /// What a node said of itself, if it was heard.
+    /// A peer's own entry, unless it is missing or a tombstone.
     pub fn contact(&self, peer: PeerId) -> Option<&Contact> {
-        self.contacts.get(&peer).filter(|contact| !contact.is_farewell())
+        self.contacts.get(&peer).filter(|contact| !contact.is_tombstone())
     }
 }
 
 impl Contact {
-    /// The last entry of a node: the cluster is to forget it, whatever it said up to `number`, and some more that was perhaps not
-    /// heard here. Nodes of any version take it for a newer one, pass it on, and find no address to dial.
-    fn farewell(name: NodeName, number: u64) -> Self {
+    /// An entry that makes the cluster forget a node. It supersedes all entries up to `number`, with a large margin for
+    /// entries that have not arrived here. Nodes of any version treat it as a newer entry, forward it, and find no
+    /// address to dial.
+    fn tombstone(name: NodeName, number: u64) -> Self {
         Contact {
             name,
-            number: number | FAREWELL,
+            number: number | TOMBSTONE_BITS,
             addresses: Vec::new(),
             host: String::new(),
         }
     }
 
-    fn is_farewell(&self) -> bool {
-        self.number & FAREWELL == FAREWELL
+    fn is_tombstone(&self) -> bool {
+        self.number & TOMBSTONE_BITS == TOMBSTONE_BITS
     }
 
-    fn is_sound(&self) -> bool {
+    fn is_valid(&self) -> bool {
         self.addresses.len() <= ADDRESSES_MAX
             && self.addresses.iter().all(|address| is_address(address))
             && self.host.len() <= HOST_MAX_BYTES
@@ -416,7 +425,7 @@ impl Contact {
     }
 }
 
-/// The name of this machine, as far as it fits into an entry.
+/// This machine's host name, sanitised and truncated to fit into an entry.
 pub fn host() -> String {
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let plain = host.chars().filter(|c| c.is_ascii_graphic());

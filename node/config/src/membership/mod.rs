@@ -1,9 +1,9 @@
-//! Who belongs to the cluster, and where: what nodes tell each other of themselves, whether a layout names them or not.
+//! The cluster's members and their addresses, including nodes that are in no layout.
 //!
-//! A node that proves that it knows the cluster's secret is let in (`link`). From then on nodes ask their peers, now and
-//! again, whether they know the same ([`Book`]), and those that know more tell. So one address of one node is enough to
-//! find all others, and a node that moved is found again. The addresses of the configuration, and those that people
-//! name, are only where to begin.
+//! `trellis_link` admits any node that proves the cluster secret. Nodes periodically send each other a digest of their
+//! [`AddressBook`], and a peer whose digest differs replies with its entries. One address of one node is therefore enough to
+//! find all others, and a node that has moved is found again. Addresses from the configuration or from operators serve
+//! only as seeds.
 
 mod book;
 pub mod discovery;
@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 pub use crate::address::{Hint, is_address};
-pub use book::{Book, CONTACTS_MAX, Contact, ForgetError, IntroduceError, Written, host};
+pub use book::{AddressBook, CONTACTS_MAX, Contact, ForgetError, IntroduceError, StoredContacts, host};
 
 use trellis_cluster::folder::NodeName;
 use trellis_cluster::{decode, encode};
@@ -34,70 +34,70 @@ use trellis_link::{Lane, Mesh, Message, Network, PeerId, Service, fanout};
 
 use recipients::Recipients;
 
-/// How long an answer is waited for.
-const PATIENCE: Duration = Duration::from_secs(2);
-/// For how long after it was heard last another process with the key of this node counts as running.
-const DOUBLE_STAYS: Duration = Duration::from_secs(60);
+/// The time limit for a peer's reply.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long another process with this node's key is considered to be running after it was last detected.
+const DUPLICATE_TTL: Duration = Duration::from_secs(60);
 
-/// A node says who it is and how much it knows.
+/// The sender's own entry, and the digest of its address book.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
-pub struct Asked {
+pub struct ContactsRequest {
     mine: Contact,
     digest: [u8; 32],
 }
 
-/// What the other one knows, if it is not the same.
+/// The reply to a [`ContactsRequest`]. `contacts` is empty if the digests are equal.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
-pub struct Told {
-    /// Where it sees the one who asked.
+pub struct ContactsReply {
+    /// The source address of the requester's connection.
     seen_at: Option<IpAddr>,
     contacts: Vec<Contact>,
 }
 
-/// What a node begins with.
+/// The inputs with which a node's [`Membership`] starts.
 #[derive(Debug, Clone)]
-pub struct Start {
-    /// Who it is.
+pub struct MembershipConfig {
+    /// The node's ID.
     pub name: NodeName,
-    /// Where it listens.
+    /// The listen address for peer connections.
     pub listen: SocketAddr,
-    /// Where others are to dial it, if the configuration says so.
+    /// The address at which peers should dial the node, if one is configured.
     pub advertise: Option<String>,
-    /// The addresses of the configuration, this node's own among them if a layout names it there.
+    /// The addresses from the configuration. They include this node's if it is in the initial layout.
     pub configured: Vec<Hint>,
-    /// Where it is remembered.
+    /// The file in which the address book is persisted.
     pub file: PathBuf,
 }
 
-/// Somebody who is known by name.
+/// A known peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Known {
-    /// Who.
+pub struct KnownPeer {
+    /// The peer's ID.
     pub name: NodeName,
-    /// Where to look for it.
+    /// Its candidate addresses.
     pub addresses: Vec<String>,
-    /// What its machine calls itself, if it was ever heard of.
+    /// The host name of its machine, if its entry has been received.
     pub host: Option<String>,
 }
 
-/// What a node knows of the others, and how it learns it.
+/// A node's address book, and the gossip that keeps it up to date.
 pub struct Membership {
     env: Env,
     port: u16,
     file: PathBuf,
-    book: Mutex<Book>,
-    /// Who spoke in this node's name, and when that was heard last.
+    book: Mutex<AddressBook>,
+    /// The entry of another process with this node's key, and the time at which it was last detected.
     double: Mutex<Option<(Contact, Duration)>>,
     mesh: OnceLock<Weak<Mesh>>,
-    news: Notify,
-    /// The file is written by one at a time.
+    changed: Notify,
+    /// Serialises writes to the file.
     writing: tokio::sync::Mutex<()>,
 }
 
 impl Membership {
-    /// Of a node that starts; what it knew before is in the file.
-    pub fn open(env: Env, start: Start) -> Arc<Self> {
-        let Start {
+    /// Loads the address book of a starting node from its file.
+    pub fn open(env: Env, start: MembershipConfig) -> Arc<Self> {
+        let MembershipConfig {
             name,
             listen,
             advertise,
@@ -105,7 +105,7 @@ impl Membership {
             file,
         } = start;
         let addresses = own_addresses(name, listen, advertise, &configured);
-        let book = Book::open(read(&file), name, addresses, host(), configured);
+        let book = AddressBook::open(read(&file), name, addresses, host(), configured);
         Arc::new(Membership {
             env,
             port: listen.port(),
@@ -113,12 +113,12 @@ impl Membership {
             book: Mutex::new(book),
             double: Mutex::default(),
             mesh: OnceLock::new(),
-            news: Notify::new(),
+            changed: Notify::new(),
             writing: tokio::sync::Mutex::default(),
         })
     }
 
-    /// Who is to be dialed, and where.
+    /// The peers to dial, with their candidate addresses.
     pub fn peers(&self) -> Vec<(PeerId, Vec<String>)> {
         let known = self.book().known();
         known
@@ -127,10 +127,10 @@ impl Membership {
             .collect()
     }
 
-    /// Everybody else who is known by name.
-    pub fn known(&self) -> Vec<Known> {
+    /// All known peers.
+    pub fn known(&self) -> Vec<KnownPeer> {
         let book = self.book();
-        let known = book.known().into_iter().map(|(peer, (name, addresses))| Known {
+        let known = book.known().into_iter().map(|(peer, (name, addresses))| KnownPeer {
             name,
             addresses,
             host: book.contact(peer).map(|contact| contact.host.clone()),
@@ -138,81 +138,83 @@ impl Membership {
         known.collect()
     }
 
-    /// For how long nothing was heard of somebody, or this node has not listened; nothing if it never did.
+    /// The time since a peer was last seen or, failing that, since this process learned of it. `None` if the peer is
+    /// not tracked.
     pub fn unheard(&self, peer: PeerId) -> Option<Duration> {
         self.book().unseen(peer, self.env.clock.monotonic())
     }
 
-    /// What this node says of itself.
+    /// This node's own entry.
     pub fn mine(&self) -> Contact {
         self.book().mine().clone()
     }
 
-    /// Another process that runs with the key of this node, if one was heard of lately.
+    /// The entry of another process with this node's key, if one was detected recently.
     pub fn double(&self) -> Option<Contact> {
         let double = self.double.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let (double, heard) = double?;
-        let is_recent = self.env.clock.monotonic().saturating_sub(heard) < DOUBLE_STAYS;
+        let (double, detected_at) = double?;
+        let is_recent = self.env.clock.monotonic().saturating_sub(detected_at) < DUPLICATE_TTL;
         is_recent.then_some(double)
     }
 
-    /// People say where somebody is. It is remembered, and tried at once.
+    /// Adds an address that an operator has specified. It is persisted, and dialed immediately.
     pub fn introduce(&self, hint: Hint) -> Result<(), IntroduceError> {
         self.book().introduce(hint)?;
-        self.news.notify_one();
+        self.changed.notify_one();
         Ok(())
     }
 
-    /// Has the whole cluster forget a node: it is not dialed, listed or waited for any more, by those that are away either, once
-    /// they are back. Returns whether it was known. A node that runs is a member again soon.
+    /// Makes the whole cluster forget a node, which is then no longer dialed, listed or waited for. Offline nodes
+    /// follow when they return. If the forgotten node is running, it soon rejoins. Returns `false` if it was already
+    /// forgotten.
     pub async fn forget(&self, name: NodeName) -> Result<bool, ForgetError> {
         let was_known = self.book().dismiss(name)?;
         if was_known {
-            self.write_down().await;
-            self.news.notify_one();
+            self.persist().await;
+            self.changed.notify_one();
         }
         Ok(was_known)
     }
 
-    /// Those whom the cluster was to forget, and who have not come back.
+    /// The nodes that were forgotten and have not rejoined.
     pub fn forgotten(&self) -> Vec<NodeName> {
         self.book().dismissed().collect()
     }
 
-    /// A service that answers what nodes ask here, and leaves the rest to `rest`.
+    /// A service that handles address gossip, and passes all other requests to `rest`.
     pub fn reception(self: &Arc<Self>, rest: Arc<dyn Service>) -> Arc<dyn Service> {
-        Arc::new(Reception {
+        Arc::new(GossipService {
             membership: self.clone(),
             rest,
         })
     }
 
-    /// Asks peers, now and again and at all news. Whenever it learns something, it says who all are. Who is not needed
-    /// is forgotten, after long.
+    /// Gossips with peers at the interval `every`, and after every change. Whenever the address book has changed,
+    /// passes all known peers to `on_change`. Nodes that are not needed are forgotten after a long absence.
     pub async fn run(
         self: Arc<Self>,
         mesh: Arc<Mesh>,
         every: Duration,
         is_needed: impl Fn(PeerId) -> bool,
-        say: impl Fn(&[NodeName]),
+        on_change: impl Fn(&[NodeName]),
     ) {
-        // There is one mesh in the life of a node.
+        // A process has only one mesh.
         let _ = self.mesh.set(Arc::downgrade(&mesh));
         let (mut applied, mut recipients) = (None, Recipients::default());
         loop {
             let peers: Vec<PeerId> = self.book().peers().iter().copied().collect();
             let (is_large, number) = (fanout::is_large(peers.len()), self.mine().number);
-            let mut asking = match is_large {
-                true => self.ask(
+            let mut requests = match is_large {
+                true => self.send_requests(
                     &mesh,
                     recipients.select(&self.env, self.see_connected(&mesh, peers), number),
                 ),
-                false => self.ask(&mesh, peers),
+                false => self.send_requests(&mesh, peers),
             };
-            while let Some((peer, told)) = asking.next().await {
-                if let Some(told) = told {
+            while let Some((peer, reply)) = requests.next().await {
+                if let Some(reply) = reply {
                     recipients.acknowledged(peer, number);
-                    self.take(peer, told);
+                    self.merge_reply(peer, reply);
                 }
             }
             self.book().forget_unseen(&is_needed, self.env.clock.monotonic());
@@ -220,8 +222,8 @@ impl Membership {
             if applied != Some(revision) {
                 mesh.set_peers(self.peers());
                 let names: Vec<NodeName> = self.known().into_iter().map(|known| known.name).collect();
-                say(&names);
-                self.write_down().await;
+                on_change(&names);
+                self.persist().await;
                 applied = Some(revision);
             }
             let pause = self.env.clock.sleep(match is_large {
@@ -229,34 +231,34 @@ impl Membership {
                 false => every,
             });
             tokio::select! {
-                () = self.news.notified() => {}
+                () = self.changed.notified() => {}
                 () = pause => {}
             }
         }
     }
 
-    fn answer(&self, from: PeerId, asked: Asked) -> Told {
+    fn respond(&self, from: PeerId, request: ContactsRequest) -> ContactsReply {
         let mut book = self.book();
         let before = book.revision();
-        if asked.mine.name.key == from {
+        if request.mine.name.key == from {
             book.see(from, self.env.clock.monotonic());
-            book.hear(asked.mine);
+            book.hear(request.mine);
         }
         if book.revision() != before {
-            self.news.notify_one();
+            self.changed.notify_one();
         }
-        let is_same = book.digest() == asked.digest;
+        let is_same = book.digest() == request.digest;
         let mesh = self.mesh.get().and_then(Weak::upgrade);
-        Told {
+        ContactsReply {
             seen_at: mesh.and_then(|mesh| mesh.seen_at(from)),
             contacts: if is_same { Vec::new() } else { book.contacts() },
         }
     }
 
-    fn take(&self, peer: PeerId, told: Told) {
+    fn merge_reply(&self, peer: PeerId, reply: ContactsReply) {
         let mut book = self.book();
         book.see(peer, self.env.clock.monotonic());
-        told.contacts.into_iter().for_each(|contact| book.hear(contact));
+        reply.contacts.into_iter().for_each(|contact| book.hear(contact));
         if let Some(double) = book.take_double() {
             let now = self.env.clock.monotonic();
             *self.double.lock().unwrap_or_else(PoisonError::into_inner) = Some((double, now));
@@ -267,7 +269,7 @@ impl Membership {
                  running"
             );
         }
-        if let Some(seen_at) = told.seen_at {
+        if let Some(seen_at) = reply.seen_at {
             book.seen_from(seen_at, self.port);
         }
     }
@@ -286,31 +288,35 @@ impl Membership {
         peers
     }
 
-    /// The requests to these peers.
-    fn ask(&self, mesh: &Mesh, peers: Vec<PeerId>) -> FuturesUnordered<Boxed<'static, (PeerId, Option<Told>)>> {
+    /// Sends a request to each of these peers.
+    fn send_requests(
+        &self,
+        mesh: &Mesh,
+        peers: Vec<PeerId>,
+    ) -> FuturesUnordered<Boxed<'static, (PeerId, Option<ContactsReply>)>> {
         let book = self.book();
-        let asked = Asked {
+        let request = ContactsRequest {
             mine: book.mine().clone(),
             digest: book.digest(),
         };
         drop(book);
         let mut head = BytesMut::from(&[CONTACTS][..]);
-        head.put(encode(&asked));
+        head.put(encode(&request));
         let message = Message {
             head: head.freeze(),
             body: Bytes::new(),
         };
-        let ask = |peer| -> Boxed<'static, (PeerId, Option<Told>)> {
+        let send = |peer| -> Boxed<'static, (PeerId, Option<ContactsReply>)> {
             let (calling, env) = (mesh.call(peer, Lane::Control, message.clone()), self.env.clone());
             Box::pin(async move {
-                let answer = env.timeout(PATIENCE, calling).await.ok().and_then(Result::ok);
-                (peer, answer.and_then(|answer| decode(&answer.head).ok()))
+                let reply = env.timeout(REPLY_TIMEOUT, calling).await.ok().and_then(Result::ok);
+                (peer, reply.and_then(|reply| decode(&reply.head).ok()))
             })
         };
-        peers.into_iter().map(ask).collect()
+        peers.into_iter().map(send).collect()
     }
 
-    async fn write_down(&self) {
+    async fn persist(&self) {
         let _writing = self.writing.lock().await;
         let (file, written) = (self.file.clone(), self.book().written());
         let write = move || {
@@ -324,12 +330,13 @@ impl Membership {
         }
     }
 
-    fn book(&self) -> MutexGuard<'_, Book> {
+    fn book(&self) -> MutexGuard<'_, AddressBook> {
         self.book.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Where a node thinks that it can be dialed: where its configuration says so, or else where it listens.
+/// A node's own addresses: the advertised one if it is set, and otherwise its configured address and its listen
+/// address.
 fn own_addresses(name: NodeName, listen: SocketAddr, advertise: Option<String>, configured: &[Hint]) -> Vec<String> {
     if let Some(address) = advertise {
         return vec![address];
@@ -345,36 +352,36 @@ fn own_addresses(name: NodeName, listen: SocketAddr, advertise: Option<String>, 
     addresses
 }
 
-/// What was known before. It can be learned again, so that a damaged file is no reason not to start.
-fn read(file: &PathBuf) -> Written {
+/// Reads the persisted address book. A corrupt file does not prevent startup, because gossip restores its contents.
+fn read(file: &PathBuf) -> StoredContacts {
     let Ok(text) = std::fs::read_to_string(file) else {
-        return Written::default();
+        return StoredContacts::default();
     };
     serde_json::from_str(&text).unwrap_or_else(|error| {
         tracing::warn!(file = %file.display(), %error, "cannot read saved peer addresses; they will be rediscovered");
-        Written::default()
+        StoredContacts::default()
     })
 }
 
-/// Answers what nodes ask about each other; the rest goes on.
-struct Reception {
+/// Serves address gossip, and forwards all other requests.
+struct GossipService {
     membership: Arc<Membership>,
     rest: Arc<dyn Service>,
 }
 
-impl Service for Reception {
+impl Service for GossipService {
     fn serve(&self, from: PeerId, message: Message) -> Boxed<'static, Message> {
         self.serve_versioned(from, trellis_link::VERSION, message)
     }
 
     fn serve_versioned(&self, from: PeerId, version: u16, message: Message) -> Boxed<'static, Message> {
-        let asked = message
+        let request = message
             .head
             .strip_prefix(&[CONTACTS])
             .and_then(|head| decode(head).ok());
-        match asked {
-            Some(asked) => {
-                let head = encode(&self.membership.answer(from, asked));
+        match request {
+            Some(request) => {
+                let head = encode(&self.membership.respond(from, request));
                 Box::pin(std::future::ready(Message {
                     head,
                     body: Bytes::new(),

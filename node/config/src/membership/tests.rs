@@ -1,13 +1,13 @@
-//! What nodes tell of where they are, and what they write down of it, is read as it was written.
+//! Round trips of the gossip messages and of the persisted address book.
 
 use proptest::prelude::{any, proptest};
+use trellis_cluster::assert_encoding_round_trip;
 use trellis_cluster::folder::NodeName;
-use trellis_cluster::is_kept;
 use trellis_env::choices::Choices;
 use trellis_env::choices::is_kept_as_json;
-use trellis_strategies::made;
+use trellis_strategies::from_choices;
 
-use super::{Asked, Contact, Hint, Told, Written};
+use super::{Contact, ContactsReply, ContactsRequest, Hint, StoredContacts};
 
 fn contact(choices: &mut Choices) -> Contact {
     Contact {
@@ -25,22 +25,22 @@ fn hint(choices: &mut Choices) -> Hint {
     }
 }
 
-fn asked(choices: &mut Choices) -> Asked {
-    Asked {
+fn request(choices: &mut Choices) -> ContactsRequest {
+    ContactsRequest {
         mine: contact(choices),
         digest: choices.any(),
     }
 }
 
-fn told(choices: &mut Choices) -> Told {
-    Told {
+fn reply(choices: &mut Choices) -> ContactsReply {
+    ContactsReply {
         seen_at: choices.any(),
         contacts: choices.some(contact),
     }
 }
 
-fn written(choices: &mut Choices) -> Written {
-    Written {
+fn written(choices: &mut Choices) -> StoredContacts {
+    StoredContacts {
         mine: choices.some(contact).pop(),
         contacts: choices.some(contact),
         introduced: choices.some(hint),
@@ -49,14 +49,14 @@ fn written(choices: &mut Choices) -> Written {
 
 proptest! {
     #[test]
-    fn what_is_asked_told_and_written_down_comes_back(
-        asked in made(asked),
-        told in made(told),
-        written in made(written),
+    fn messages_and_stored_contacts_round_trip(
+        request in from_choices(request),
+        reply in from_choices(reply),
+        written in from_choices(written),
         cut in any::<usize>(),
     ) {
-        is_kept(&asked, cut);
-        is_kept(&told, cut);
+        assert_encoding_round_trip(&request, cut);
+        assert_encoding_round_trip(&reply, cut);
         is_kept_as_json(&written, cut);
     }
 }

@@ -27,7 +27,7 @@ struct Assignment {
 
 impl Overlay {
     /// Reads the values, including those in files.
-    pub fn new(variables: &Variables) -> Result<Overlay, ConfigError> {
+    pub(crate) fn new(variables: &Variables) -> Result<Overlay, ConfigError> {
         let keys = all_keys();
         let mut assignments: Vec<Assignment> = Vec::new();
         for variable in variables.0.keys() {
@@ -55,7 +55,7 @@ impl Overlay {
     }
 
     /// Sets the keys in `root`, replacing the values from the file.
-    pub fn apply<'t>(&'t self, root: &mut DeTable<'t>) -> Result<(), ConfigError> {
+    pub(crate) fn apply<'t>(&'t self, root: &mut DeTable<'t>) -> Result<(), ConfigError> {
         let mut merged = DeValue::Table(std::mem::take(root));
         for (number, assignment) in self.0.iter().enumerate() {
             let done = assignment.apply(&mut merged, FIRST_SPAN + number * DEPTH_MAX);
@@ -68,7 +68,7 @@ impl Overlay {
     }
 
     /// Converts a deserialization error, unless its cause is in the file.
-    pub fn explain(&self, error: &toml::de::Error, has_file: bool) -> Option<ConfigError> {
+    pub(crate) fn explain(&self, error: &toml::de::Error, has_file: bool) -> Option<ConfigError> {
         let offset = error.span().and_then(|span| span.start.checked_sub(FIRST_SPAN));
         let origin = offset.and_then(|offset| Some((self.0.get(offset / DEPTH_MAX)?, offset % DEPTH_MAX)));
         let missing = error.message().strip_prefix("missing field ");

@@ -1,4 +1,5 @@
-//! The reader that has nothing to read: `serde` asks it for a number, a list or a variant, and it makes one up.
+//! The `Deserializer` implementation of [`Choices`], which generates each number, sequence and variant that `serde`
+//! requests.
 
 use serde::de::value::{Error, U32Deserializer};
 use serde::de::{DeserializeSeed, Deserializer, EnumAccess, Error as _, MapAccess, SeqAccess, VariantAccess, Visitor};
@@ -14,7 +15,7 @@ impl<'de> Deserializer<'de> for &mut Choices {
     }
 
     fn deserialize_any<V: Visitor<'de>>(self, _visitor: V) -> Result<V::Value, Error> {
-        Err(Error::custom("it does not say what it is made of"))
+        Err(Error::custom("the type does not describe its structure"))
     }
 
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -95,14 +96,14 @@ impl<'de> Deserializer<'de> for &mut Choices {
         visitor: V,
     ) -> Result<V::Value, Error> {
         let variant = self.below(variants.len());
-        self.met.entry(variants).or_default().insert(variant);
+        self.generated.entry(variants).or_default().insert(variant);
         visitor.visit_enum(Chosen { choices: self, variant })
     }
 
     forward_to_deserialize_any! { i8 i16 i32 i64 i128 u128 f32 f64 char str byte_buf unit unit_struct identifier ignored_any }
 }
 
-/// The parts of a value that are still to be made.
+/// The remaining elements of a sequence or map.
 struct Parts<'c> {
     choices: &'c mut Choices,
     left: usize,
@@ -132,7 +133,7 @@ impl<'de> MapAccess<'de> for Parts<'_> {
     }
 }
 
-/// A variant that is to be made.
+/// The chosen variant of an enum.
 struct Chosen<'c> {
     choices: &'c mut Choices,
     variant: usize,

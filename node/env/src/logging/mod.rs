@@ -12,10 +12,10 @@ use tracing_subscriber::util::SubscriberInitExt;
 
 use targets::{DocumentedTargets, translate_filter};
 
-/// What a filter that nobody chose lets through.
+/// The filter that applies if none is configured.
 pub const DEFAULT_FILTER: &str = "info";
 
-/// How log lines look.
+/// The format of log lines.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum LogFormat {
@@ -26,7 +26,7 @@ pub enum LogFormat {
     Json,
 }
 
-/// A filter that cannot be understood.
+/// An invalid log filter.
 #[derive(Debug, thiserror::Error)]
 #[error("{filter:?} is not a valid log filter: {problem}; examples: info, warn, info,trellis_node::link=debug")]
 pub struct BadFilter {
@@ -34,12 +34,12 @@ pub struct BadFilter {
     problem: String,
 }
 
-/// Whether a filter can be understood.
+/// Validates a log filter.
 pub fn check(filter: &str) -> Result<(), BadFilter> {
     parse(filter).map(|_| ())
 }
 
-/// Starts logging for the whole process; a second call changes nothing.
+/// Starts logging for the process. A second call has no effect.
 pub fn start(filter: &str, format: LogFormat) -> Result<(), BadFilter> {
     let logger = logger(parse(filter)?, format, io::stderr, io::stderr().is_terminal());
     // Only tests start logging twice in one process; the first logger stays.
@@ -121,7 +121,7 @@ mod tests {
     #[test]
     fn filters_are_checked() {
         check("info,trellis_node::link=debug").unwrap();
-        let refused = check("trellis=loud").unwrap_err();
-        assert!(refused.to_string().contains("trellis=loud"), "{refused}");
+        let rejection = check("trellis=loud").unwrap_err();
+        assert!(rejection.to_string().contains("trellis=loud"), "{rejection}");
     }
 }

@@ -1,7 +1,8 @@
 //! The targets of log lines and log filters.
 //!
-//! Operators name a module by its path in `trellis_node`, such as `trellis_node::link`, whichever internal crate contains
-//! it. `tracing` uses the real module path, so filters are translated in one direction and log lines in the other.
+//! Operators name a module by its path in `trellis_node`, such as `trellis_node::link`, whichever internal crate
+//! contains it. `tracing` uses the real module path, so filters are translated in one direction and log lines in the
+//! other.
 
 use std::io::{self, Write};
 
@@ -82,7 +83,8 @@ impl<'a, W: MakeWriter<'a>> MakeWriter<'a> for DocumentedTargets<W> {
     }
 
     fn make_writer_for(&'a self, event: &Metadata<'_>) -> Self::Writer {
-        // A message cannot be mistaken for the target: in text it follows the target, and in JSON its quotes are escaped.
+        // A message cannot be mistaken for the target: in text it follows the target, and in JSON its quotes are
+        // escaped.
         let key = match self.format {
             LogFormat::Human => "",
             LogFormat::Json => "\"target\":\"",

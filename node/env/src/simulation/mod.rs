@@ -1,12 +1,12 @@
-//! An environment in which everything that chance decides is drawn from one seed.
+//! A deterministic environment, in which one seed controls all randomness.
 //!
-//! A [`Simulation`] runs on one thread under tokio's paused clock: time stands still while any task can run and jumps to
-//! the next timer when none can. What is left to chance on a real machine comes from the seed: which of the runnable
-//! tasks goes first (a task lets others pass a drawn number of times before it is polled), how late a timer rings, every
-//! random byte. So the same seed gives the same run, which [`Simulation::digest`] lets a test assert.
+//! A [`Simulation`] runs on one thread with tokio's paused clock: time stands still while any task can run, and
+//! otherwise jumps to the next timer. The seed determines every random byte, the lateness of timers, and the order of
+//! runnable tasks, each of which yields a random number of times before it is polled. The same seed therefore gives the
+//! same run, which tests can assert with [`Simulation::digest`].
 //!
-//! Two things would break that and are therefore absent from code that runs here: iteration over hash maps, and
-//! `tokio::select!` without `biased`, whose order no seed reaches.
+//! Simulated code must not iterate over hash maps or use `tokio::select!` without `biased`, because the seed controls
+//! neither order.
 
 pub mod node;
 pub mod tasks;
@@ -22,15 +22,15 @@ use tokio::time::Instant;
 
 pub use node::{Crashed, SimulatedNode};
 
-/// A million polls without a step of time: some loop waits for nothing, and time will never move again.
+/// This many polls without an advance of time indicate a busy loop, which would stop virtual time forever.
 const POLLS_AT_ONE_TIME_MAX: u64 = 1_000_000;
 
-/// No scenario needs so much virtual time. Time gets there in one step when nothing else is left to wait for.
+/// A bound on virtual time that no scenario needs. A deadlocked run reaches it immediately.
 const RUN_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 type Scenario<'a, T> = Box<dyn FnOnce(Simulation) -> Pin<Box<dyn Future<Output = T> + 'a>> + 'a>;
 
-/// One run: the seed, what was drawn from it so far, and a digest of what happened.
+/// One run: its seed, its random number generator, and a digest of its events.
 #[derive(Clone)]
 pub struct Simulation {
     world: Arc<World>,
@@ -39,21 +39,21 @@ pub struct Simulation {
 struct World {
     seed: u64,
     origin: Instant,
-    course: Mutex<Course>,
+    state: Mutex<RunState>,
     panicked: Notify,
 }
 
-/// What moves on as the run does.
-struct Course {
-    draws: fastrand::Rng,
+/// The mutable state of a run.
+struct RunState {
+    rng: fastrand::Rng,
     trace: DefaultHasher,
     last_poll: Duration,
-    polls_then: u64,
+    polls_at_instant: u64,
 }
 
 impl Simulation {
-    /// Runs `scenario` to its end under the seed and gives its result. Panics when a task of a node does, and when the
-    /// scenario waits for what can never come.
+    /// Runs `scenario` with the seed, and returns its result. Panics if a node's task panics, or if the scenario
+    /// deadlocks.
     pub fn run<'a, T, F>(seed: u64, scenario: impl FnOnce(Simulation) -> F + 'a) -> T
     where
         F: Future<Output = T> + 'a,
@@ -61,13 +61,13 @@ impl Simulation {
         Self::run_boxed(seed, Box::new(|simulation| Box::pin(scenario(simulation))))
     }
 
-    /// Apart, so that what runs a scenario is not compiled once for each.
+    /// A separate function, so that the runtime is not compiled once per scenario.
     fn run_boxed<T>(seed: u64, scenario: Scenario<'_, T>) -> T {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
             .start_paused(true)
             .build()
-            .expect("a runtime without IO needs nothing of the operating system");
+            .expect("a runtime without I/O needs no system resources");
         runtime.block_on(async {
             let simulation = Self::begin(seed);
             tokio::select! {
@@ -81,44 +81,44 @@ impl Simulation {
 
     #[expect(
         clippy::disallowed_methods,
-        reason = "under the paused clock this is virtual time, and no one else reads it"
+        reason = "the paused clock returns virtual time, and only the simulation reads it"
     )]
     fn begin(seed: u64) -> Self {
-        let (draws, trace) = (fastrand::Rng::with_seed(seed), DefaultHasher::new());
-        let course = Mutex::new(Course {
-            draws,
+        let (rng, trace) = (fastrand::Rng::with_seed(seed), DefaultHasher::new());
+        let state = Mutex::new(RunState {
+            rng,
             trace,
             last_poll: Duration::ZERO,
-            polls_then: 0,
+            polls_at_instant: 0,
         });
         Self {
             world: Arc::new(World {
                 seed,
                 origin: Instant::now(),
-                course,
+                state,
                 panicked: Notify::new(),
             }),
         }
     }
 
-    /// A new node with a clock of its own and no tasks yet.
+    /// A new node with a separate clock and no tasks.
     pub fn node(&self, name: &'static str) -> SimulatedNode {
         SimulatedNode::start(self.clone(), name)
     }
 
-    /// The seed of this run, for the message that says how to repeat it.
+    /// The seed of this run, with which it can be reproduced.
     pub fn seed(&self) -> u64 {
         self.world.seed
     }
 
-    /// Virtual time since the run began.
+    /// The virtual time since the start of the run.
     pub fn now(&self) -> Duration {
         self.world.origin.elapsed()
     }
 
     /// A number drawn from `0..=greatest`.
     pub fn draw(&self, greatest: u64) -> u64 {
-        self.course(|course| course.draws.u64(0..=greatest))
+        self.state(|state| state.rng.u64(0..=greatest))
     }
 
     /// A time drawn from `0..=longest`, in whole microseconds.
@@ -126,25 +126,25 @@ impl Simulation {
         Duration::from_micros(self.draw(u64::try_from(longest.as_micros()).unwrap_or(u64::MAX)))
     }
 
-    /// True in `per_million` of a million draws.
+    /// Returns `true` with a probability of `per_million` in a million.
     pub fn chance(&self, per_million: u32) -> bool {
         self.draw(999_999) < u64::from(per_million)
     }
 
     /// Fills `bytes` from the seed.
     pub fn fill(&self, bytes: &mut [u8]) {
-        self.course(|course| course.draws.fill(bytes));
+        self.state(|state| state.rng.fill(bytes));
     }
 
     /// Makes `event` part of the digest, with the time at which it happened.
     pub fn record(&self, event: impl Hash) {
         let at = self.now();
-        self.course(|course| (at, event).hash(&mut course.trace));
+        self.state(|state| (at, event).hash(&mut state.trace));
     }
 
     /// A digest of everything recorded so far: equal for equal runs.
     pub fn digest(&self) -> u64 {
-        self.course(|course| course.trace.finish())
+        self.state(|state| state.trace.finish())
     }
 
     /// Waits for `duration` of virtual time, exactly.
@@ -152,18 +152,18 @@ impl Simulation {
         tokio::time::sleep(duration).await;
     }
 
-    /// Notes that a task is polled, and ends a run that would never end by itself.
+    /// Records a poll of a task, and panics if the run is in a busy loop.
     fn record_poll(&self, node: &'static str, task: &'static str) {
         let now = self.now();
-        let polls = self.course(|course| {
-            course.polls_then = if course.last_poll == now {
-                course.polls_then + 1
+        let polls = self.state(|state| {
+            state.polls_at_instant = if state.last_poll == now {
+                state.polls_at_instant + 1
             } else {
                 0
             };
-            course.last_poll = now;
-            (now, "poll", node, task).hash(&mut course.trace);
-            course.polls_then
+            state.last_poll = now;
+            (now, "poll", node, task).hash(&mut state.trace);
+            state.polls_at_instant
         });
         assert!(
             polls < POLLS_AT_ONE_TIME_MAX,
@@ -176,14 +176,8 @@ impl Simulation {
         self.world.panicked.notify_one();
     }
 
-    fn course<T>(&self, step: impl FnOnce(&mut Course) -> T) -> T {
-        step(
-            &mut self
-                .world
-                .course
-                .lock()
-                .expect("no step panics while it holds the lock"),
-        )
+    fn state<T>(&self, step: impl FnOnce(&mut RunState) -> T) -> T {
+        step(&mut self.world.state.lock().expect("no step panics while it holds the lock"))
     }
 }
 
@@ -203,7 +197,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "the scenario waits forever under seed 2")]
-    fn a_scenario_that_waits_for_nothing_fails() {
+    fn deadlocked_scenario_fails() {
         Simulation::run(2, |_| std::future::pending::<()>());
     }
 

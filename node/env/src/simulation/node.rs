@@ -1,4 +1,4 @@
-//! One node of a simulation: its clock, and its tasks, which end together when it crashes.
+//! One simulated node: its clock, and its tasks, which are all cancelled when it crashes.
 
 use std::future::Future;
 use std::sync::{Arc, Mutex};
@@ -8,10 +8,10 @@ use super::Simulation;
 use super::tasks::Tasks;
 use crate::{Boxed, Clock, Env, Random, Spawn};
 
-/// What the wall clock of a node without skew shows when a simulation begins: the first of January 2030.
+/// The wall time of a node without skew at the start of a simulation: 1 January 2030.
 const EPOCH_US: i64 = 1_893_456_000_000_000;
 
-/// How late a timer may ring.
+/// The maximum lateness of a timer.
 const TIMER_LATENESS_MAX_US: u64 = 2_000;
 
 /// The node crashed before the work was done.
@@ -19,7 +19,7 @@ const TIMER_LATENESS_MAX_US: u64 = 2_000;
 #[error("the node crashed")]
 pub struct Crashed;
 
-/// One life of a node, from its start to its crash.
+/// One incarnation of a node, from its start to its crash.
 #[derive(Clone)]
 pub struct SimulatedNode {
     name: &'static str,
@@ -40,7 +40,7 @@ impl SimulatedNode {
         }
     }
 
-    /// The next life of a node that crashed: the same clock, no tasks. A node that is still up crashes first.
+    /// Starts the next incarnation, with the same clock and no tasks. A node that is still running crashes first.
     pub fn restart(&self) -> Self {
         self.crash();
         self.simulation().record(("restart", self.name));
@@ -52,7 +52,7 @@ impl SimulatedNode {
         }
     }
 
-    /// What the node's code is given.
+    /// The environment for the node's code.
     pub fn env(&self) -> Env {
         Env {
             clock: Arc::clone(&self.clock) as Arc<dyn Clock>,
@@ -66,18 +66,18 @@ impl SimulatedNode {
         self.tasks.simulation()
     }
 
-    /// Runs `work` as a task of the node, so that a crash ends it too.
+    /// Runs `work` as a task of the node, so that a crash cancels it.
     pub async fn run<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> Result<T, Crashed> {
         let (sender, receiver) = tokio::sync::oneshot::channel();
         let task = async move {
-            // Nobody waits for the result any more when the caller gave up; the work is done all the same.
+            // The caller may have been cancelled, which does not cancel the work.
             let _ = sender.send(work.await);
         };
         self.tasks.spawn(self.name, Box::pin(task));
         receiver.await.map_err(|_| Crashed)
     }
 
-    /// Ends every task where it waits, and every later one before it starts.
+    /// Cancels all tasks of this incarnation, including any that are spawned later.
     pub fn crash(&self) {
         self.tasks.crash();
     }
@@ -87,26 +87,26 @@ impl SimulatedNode {
         self.tasks.crash_after_polls(polls);
     }
 
-    /// Whether the node lives.
+    /// Whether this incarnation is still running.
     pub fn is_up(&self) -> bool {
         self.tasks.are_up()
     }
 
     /// Moves the wall clock by `by_us` microseconds at once.
     pub fn jump_clock(&self, by_us: i64) {
-        self.clock.skew.lock().expect("no holder panics").offset_us += by_us;
+        self.clock.skew.lock().expect("the lock is not poisoned").offset_us += by_us;
     }
 
-    /// Sets the clocks as if the machine had just been suspended for this long.
+    /// Sets the clocks as if the machine had just been suspended for `suspend`.
     pub fn resume_after(&self, suspend: Duration) {
         self.jump_clock(i64::try_from(suspend.as_micros()).expect("no suspend lasts for 300000 years"));
-        self.clock.skew.lock().expect("no holder panics").suspended += suspend;
+        self.clock.skew.lock().expect("the lock is not poisoned").suspended += suspend;
     }
 
-    /// From now on the wall clock gains `ppm` microseconds in each second (or loses them).
+    /// Makes the wall clock gain `ppm` microseconds per second, or lose them if `ppm` is negative.
     pub fn set_clock_drift(&self, ppm: i64) {
         let now = self.clock.now_us();
-        let mut skew = self.clock.skew.lock().expect("no holder panics");
+        let mut skew = self.clock.skew.lock().expect("the lock is not poisoned");
         skew.offset_us = skew.offset_at(now);
         skew.since_us = now;
         skew.drift_ppm = ppm;
@@ -119,7 +119,7 @@ struct SkewedClock {
     skew: Mutex<Skew>,
 }
 
-/// How far a wall clock is off: by an offset that grows steadily.
+/// The error of a wall clock: an offset and a constant drift.
 #[derive(Default)]
 struct Skew {
     offset_us: i64,
@@ -143,7 +143,7 @@ impl SkewedClock {
 impl Clock for SkewedClock {
     fn wall_us(&self) -> u64 {
         let now = self.now_us();
-        let offset = self.skew.lock().expect("no holder panics").offset_at(now);
+        let offset = self.skew.lock().expect("the lock is not poisoned").offset_at(now);
         u64::try_from(EPOCH_US + now + offset).unwrap_or(0)
     }
 
@@ -152,7 +152,7 @@ impl Clock for SkewedClock {
     }
 
     fn monotonic_with_suspend(&self) -> Duration {
-        self.monotonic() + self.skew.lock().expect("no holder panics").suspended
+        self.monotonic() + self.skew.lock().expect("the lock is not poisoned").suspended
     }
 
     fn sleep(&self, duration: Duration) -> Boxed<'static, ()> {
@@ -177,7 +177,7 @@ mod tests {
 
     use super::*;
 
-    /// Two nodes whose tasks race for an order; the order and the digest are what the seed decides.
+    /// Races 20 tasks of one node. Returns the order in which they finished, and the digest.
     fn race(seed: u64) -> (Vec<u64>, u64) {
         Simulation::run(seed, |simulation| async move {
             let order = Arc::new(Mutex::new(Vec::new()));
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_crash_ends_what_waits_and_what_comes_later() {
+    fn crash_cancels_running_and_later_tasks() {
         Simulation::run(3, |simulation| async move {
             let node = simulation.node("victim");
             let beats = Arc::new(AtomicU64::new(0));

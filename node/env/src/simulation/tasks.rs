@@ -1,4 +1,4 @@
-//! The tasks of one life of a node: shuffled by the seed, ended together by a crash.
+//! The tasks of one incarnation of a node. The seed determines their order, and a crash cancels them all.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -10,18 +10,18 @@ use tokio::task::JoinSet;
 use super::Simulation;
 use crate::{Boxed, Spawn};
 
-/// How often a runnable task may let the others pass before it is polled.
+/// The maximum number of times that a runnable task yields before it is polled.
 const YIELDS_MAX: u64 = 3;
 
-/// A handle on the tasks of one life of a node.
+/// A handle to the tasks of one incarnation of a node.
 #[derive(Clone)]
 pub(super) struct Tasks {
     simulation: Simulation,
     node: &'static str,
-    life: Arc<Mutex<Life>>,
+    incarnation: Arc<Mutex<Incarnation>>,
 }
 
-enum Life {
+enum Incarnation {
     Up {
         running: JoinSet<()>,
         polls_left: Option<u64>,
@@ -31,14 +31,14 @@ enum Life {
 
 impl Tasks {
     pub(super) fn new(simulation: Simulation, node: &'static str) -> Self {
-        let life = Life::Up {
+        let incarnation = Incarnation::Up {
             running: JoinSet::new(),
             polls_left: None,
         };
         Self {
             simulation,
             node,
-            life: Arc::new(Mutex::new(life)),
+            incarnation: Arc::new(Mutex::new(incarnation)),
         }
     }
 
@@ -47,46 +47,46 @@ impl Tasks {
     }
 
     pub(super) fn are_up(&self) -> bool {
-        self.life(|life| matches!(life, Life::Up { .. }))
+        self.incarnation(|incarnation| matches!(incarnation, Incarnation::Up { .. }))
     }
 
     pub(super) fn crash(&self) {
-        match self.life(|life| std::mem::replace(life, Life::Down)) {
-            Life::Up { running, .. } => {
+        match self.incarnation(|incarnation| std::mem::replace(incarnation, Incarnation::Down)) {
+            Incarnation::Up { running, .. } => {
                 self.simulation.record(("crash", self.node));
-                // Ends the tasks; outside the lock, since what they own may look at this node when it is dropped.
+                // Cancel the tasks outside the lock, because their destructors may access this node.
                 drop(running);
             }
-            Life::Down => {}
+            Incarnation::Down => {}
         }
     }
 
     pub(super) fn crash_after_polls(&self, polls: u64) {
-        self.life(|life| match life {
-            Life::Up { polls_left, .. } => *polls_left = Some(polls),
-            Life::Down => {}
+        self.incarnation(|incarnation| match incarnation {
+            Incarnation::Up { polls_left, .. } => *polls_left = Some(polls),
+            Incarnation::Down => {}
         });
     }
 
-    /// Whether the poll that is about to happen may happen.
+    /// Counts a poll. Returns `false` if the node is down, or is due to crash first.
     fn admit_poll(&self) -> bool {
-        self.life(|life| match life {
-            Life::Up {
+        self.incarnation(|incarnation| match incarnation {
+            Incarnation::Up {
                 polls_left: Some(0), ..
             }
-            | Life::Down => false,
-            Life::Up {
+            | Incarnation::Down => false,
+            Incarnation::Up {
                 polls_left: Some(left), ..
             } => {
                 *left -= 1;
                 true
             }
-            Life::Up { polls_left: None, .. } => true,
+            Incarnation::Up { polls_left: None, .. } => true,
         })
     }
 
-    fn life<T>(&self, step: impl FnOnce(&mut Life) -> T) -> T {
-        step(&mut self.life.lock().expect("no step panics while it holds the lock"))
+    fn incarnation<T>(&self, step: impl FnOnce(&mut Incarnation) -> T) -> T {
+        step(&mut self.incarnation.lock().expect("no step panics while it holds the lock"))
     }
 }
 
@@ -98,19 +98,19 @@ impl Spawn for Tasks {
             yields_left: None,
             work: task,
         };
-        let refused = self.life(|life| match life {
-            Life::Up { running, .. } => {
+        let rejection = self.incarnation(|incarnation| match incarnation {
+            Incarnation::Up { running, .. } => {
                 while running.try_join_next().is_some() {}
                 running.spawn(task);
                 None
             }
-            Life::Down => Some(task),
+            Incarnation::Down => Some(task),
         });
-        drop(refused);
+        drop(rejection);
     }
 }
 
-/// A task that lets others pass a drawn number of times before each poll.
+/// A task that yields a random number of times before each poll.
 struct Shuffled {
     name: &'static str,
     tasks: Tasks,

@@ -1,12 +1,13 @@
 //! Pings, and the detection of a silent peer.
 //!
-//! Both sides ping at every beat, whatever else they do. Silence then means that the path is cut or the peer is stuck, even
-//! while a block fills one direction.
+//! Both sides send a ping in every heartbeat interval (a *beat*), regardless of other traffic. Silence then means that
+//! the path is broken or the peer is stuck, even while a block saturates one direction.
 //!
-//! In a large cluster, a connection without calls is pinged only every [`IDLE_INTERVAL`]. A call that is still open at the next
-//! beat restores the normal rate, so a silent peer delays a call by at most one beat more. The two sides need not agree on the
-//! size of the cluster: a side counts silence only after its own pings, which the other side always answers. A ping can be stuck
-//! behind a large frame, but then the other side has an open call or a partial frame, and sends pings as well.
+//! In a large cluster, a connection without calls is pinged only every [`IDLE_INTERVAL`]. A call that is still open at
+//! the next beat restores the normal rate, so a silent peer delays a call by at most one more beat. The two sides need
+//! not agree on the size of the cluster: a side counts silence only after its own pings, to which the other side always
+//! replies. A ping can be stuck behind a large frame, but then the other side has an open call or a partial frame, and
+//! sends pings as well.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,7 +16,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use trellis_env::Boxed;
 
-use super::{Connection, Ending};
+use super::{CloseReason, Connection};
 use crate::SINCE_IDLE_CONNECTIONS;
 use crate::fanout::until_tick;
 
@@ -40,7 +41,7 @@ pub(crate) struct Idling {
 
 impl Idling {
     /// Returns `None` if a peer of this link version needs a ping at every beat.
-    pub fn new(version: u16, side: Side, is_large_cluster: &Arc<AtomicBool>) -> Option<Self> {
+    pub(crate) fn new(version: u16, side: Side, is_large_cluster: &Arc<AtomicBool>) -> Option<Self> {
         (version >= SINCE_IDLE_CONNECTIONS).then(|| Idling {
             side,
             is_large_cluster: Arc::clone(is_large_cluster),
@@ -51,27 +52,27 @@ impl Idling {
 
 impl Connection {
     /// Pings until the peer is silent. It counts beats, not time, so that a stall of this node is not blamed on the peer.
-    pub(super) async fn watch(&self) -> Ending {
-        let mut unheard = 0;
+    pub(super) async fn watch(&self) -> CloseReason {
+        let mut silent_beats = 0;
         loop {
-            let heard_us = self.heard_us.load(Ordering::Relaxed);
+            let last_received_us = self.last_received_us.load(Ordering::Relaxed);
             let number = self.now_us();
             self.queue.push(|waiting| waiting.ping = Some(number));
             self.env.clock.sleep(self.beat()).await;
-            if self.heard_us.load(Ordering::Relaxed) == heard_us {
-                unheard += 1;
+            if self.last_received_us.load(Ordering::Relaxed) == last_received_us {
+                silent_beats += 1;
             } else {
-                unheard = 0;
+                silent_beats = 0;
                 self.wait_while_idle().await;
             }
-            if unheard >= self.timing.unheard_beats_max() {
-                return Ending::Silent(self.silence());
+            if silent_beats >= self.timing.silent_beats_max() {
+                return CloseReason::Silent(self.silence());
             }
         }
     }
 
-    /// Reports that a request starts to pass, if this connection is that side.
-    pub(super) fn note_request(&self, side: Side) {
+    /// Signals that a request is being sent or received. Does nothing unless `side` is this end of the connection.
+    pub(super) fn signal_request(&self, side: Side) {
         if let Some(idling) = self.idling.as_ref().filter(|idling| idling.side == side) {
             idling.requested.notify_one();
         }
@@ -137,14 +138,14 @@ mod tests {
         Connection::new(simulation.node("node").env(), Lane::Control, Timing::default(), idling)
     }
 
-    /// Responds to everything that is sent for this long, and returns the number of batches.
+    /// Responds to every batch for `duration`, and returns the number of batches.
     async fn respond(connection: &Connection, duration: Duration) -> u32 {
         let mut batches = 0;
         let responding = async {
             while connection.queue.next().await.is_some() {
                 batches += 1;
                 connection.env.clock.sleep(Duration::from_millis(5)).await;
-                connection.heard();
+                connection.record_activity();
             }
         };
         connection.env.timeout(duration, responding).await.unwrap_err();
@@ -155,7 +156,7 @@ mod tests {
     async fn while_open<T>(connection: &Connection, peer: impl Future<Output = T>) -> T {
         tokio::select! {
             biased;
-            ending = connection.watch() => panic!("{ending}"),
+            close_reason = connection.watch() => panic!("{close_reason}"),
             result = peer => result,
         }
     }
@@ -182,7 +183,7 @@ mod tests {
             let peer = async {
                 assert_eq!(respond(&listener, MINUTE).await, 1);
                 listener.is_receiving.store(true, Ordering::Relaxed);
-                listener.note_request(Side::Listener);
+                listener.signal_request(Side::Listener);
                 assert!(respond(&listener, MINUTE).await >= 145);
             };
             while_open(&listener, peer).await;
@@ -209,7 +210,7 @@ mod tests {
                 };
                 tokio::select! {
                     biased;
-                    ending = connection.watch() => assert!(matches!(ending, Ending::Silent(_))),
+                    close_reason = connection.watch() => assert!(matches!(close_reason, CloseReason::Silent(_))),
                     () = silent_peer => panic!("the {side:?} is still connected after {within_s} s"),
                 }
             }

@@ -1,8 +1,9 @@
-//! A network inside one process, under a seed: delays, losses, duplicates, cuts and crashes.
+//! A deterministic in-process network with delays, losses, duplicates, cuts and crashes.
 //!
-//! It behaves as a mesh does where callers can tell: a call to a peer that is known to be away fails at once, one that the
-//! network swallowed fails with [`LinkError::Lost`] only when the silence has been noticed. And it is worse than TCP
-//! where protocols must not rely on TCP: requests overtake each other, are served twice, and reach the next life of a node.
+//! Callers observe the same errors as with a mesh: a call to a peer that is known to be unreachable fails immediately,
+//! and a lost message causes [`LinkError::Lost`] only after the peer timeout. The network gives fewer guarantees than
+//! TCP, because the protocols must not rely on them: requests can be reordered, served twice, or delivered to a node
+//! after it has restarted.
 
 #[cfg(test)]
 mod tests;
@@ -15,30 +16,30 @@ use tokio::sync::oneshot;
 use trellis_env::Boxed;
 use trellis_env::simulation::{SimulatedNode, Simulation};
 
-use crate::mesh::fits;
+use crate::mesh::check_size;
 use crate::{Lane, LinkError, Message, Network, PeerId, Service};
 
-/// What the network does to messages. Chances are per million messages.
+/// The faults that the network injects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Faults {
-    /// The shortest time a message is on its way, unless a distance was set for its path.
+    /// The minimum one-way delay, unless a distance is set for the path.
     pub delay_min: Duration,
-    /// Drawn again for each message and added to its delay.
+    /// The maximum random delay that is added to each message.
     pub jitter_max: Duration,
-    /// Messages that are late by far more.
+    /// The rate of stragglers, which are messages with a much longer delay.
     pub stragglers_per_million: u32,
-    /// How late those are at most.
+    /// The maximum additional delay of a straggler.
     pub straggler_delay_max: Duration,
-    /// Messages that vanish.
+    /// The rate of lost messages.
     pub losses_per_million: u32,
-    /// Requests that are delivered twice.
+    /// The rate of requests that are delivered twice.
     pub duplicates_per_million: u32,
-    /// How long it takes a node to notice that a peer fell silent.
+    /// The time that a node takes to detect that a peer is unreachable.
     pub silence: Duration,
 }
 
 impl Faults {
-    /// Nothing goes wrong: this is what a network heals to.
+    /// No faults. A healed network uses this profile.
     pub fn none() -> Self {
         Self {
             delay_min: Duration::from_millis(1),
@@ -51,7 +52,7 @@ impl Faults {
         }
     }
 
-    /// A bad day: a message in fifty is lost, as many are doubled, and some are seconds late.
+    /// Heavy faults: 2% of messages are lost, 2% of requests are duplicated, and 1% of messages are up to 5 s late.
     pub fn many() -> Self {
         Self {
             jitter_max: Duration::from_millis(20),
@@ -68,7 +69,7 @@ impl Faults {
 #[derive(Clone)]
 pub struct SimulatedNetwork {
     simulation: Simulation,
-    /// Messages on their way are tasks of the network, which never crashes: they outlive their sender.
+    /// Runs the tasks of messages in transit. It never crashes, so messages outlive their sender.
     carrier: SimulatedNode,
     state: Arc<Mutex<State>>,
 }
@@ -77,15 +78,15 @@ struct State {
     faults: Faults,
     nodes: BTreeMap<PeerId, Attached>,
     distances: BTreeMap<Path, Duration>,
-    /// By how much more messages of a direction are late.
+    /// The additional delay of each direction.
     lags: BTreeMap<Path, Duration>,
-    /// Directions in which nothing passes, and since when.
+    /// The directions that drop all messages, and the time at which each was cut.
     cuts: BTreeMap<Path, Duration>,
     /// The link versions of nodes that stand for older releases.
     versions: BTreeMap<PeerId, u16>,
 }
 
-/// From one node to another.
+/// A direction: the sender and the receiver.
 type Path = (PeerId, PeerId);
 
 #[derive(Clone)]
@@ -95,7 +96,7 @@ struct Attached {
 }
 
 impl SimulatedNetwork {
-    /// A network that nobody is attached to.
+    /// Creates a network without nodes.
     pub fn new(simulation: &Simulation, faults: Faults) -> Self {
         let state = Arc::new(Mutex::new(State {
             faults,
@@ -112,7 +113,7 @@ impl SimulatedNetwork {
         }
     }
 
-    /// Attaches this life of a node under its name; requests to `me` go to `service` until the node crashes.
+    /// Attaches the current incarnation of a node. Requests to `me` go to `service` until the node crashes.
     pub fn attach(&self, node: &SimulatedNode, me: PeerId, service: Arc<dyn Service>) -> Arc<dyn Network> {
         let attached = Attached {
             node: node.clone(),
@@ -126,12 +127,12 @@ impl SimulatedNetwork {
         })
     }
 
-    /// Changes what happens to messages sent from now on.
+    /// Sets the faults for messages sent from now on.
     pub fn set_faults(&self, faults: Faults) {
         self.state(|state| state.faults = faults);
     }
 
-    /// Sets the shortest time a message takes between two nodes, in either direction.
+    /// Sets the minimum one-way delay between two nodes, in both directions.
     pub fn set_distance(&self, one: PeerId, other: PeerId, delay_min: Duration) {
         self.state(|state| {
             state
@@ -140,8 +141,8 @@ impl SimulatedNetwork {
         });
     }
 
-    /// From now on messages from one node to another are late by this, which nobody expects: unlike a distance it is no
-    /// part of what nodes know of their round trips.
+    /// Delays messages in one direction. Unlike a distance, a lag is not included in the round-trip time that nodes
+    /// see.
     pub fn lag(&self, from: PeerId, to: PeerId, by: Duration) {
         self.state(|state| state.lags.insert((from, to), by));
     }
@@ -151,18 +152,18 @@ impl SimulatedNetwork {
         self.state(|state| state.versions.insert(node, version));
     }
 
-    /// Lets nothing pass from one node to another. The other direction stays as it is.
+    /// Drops all messages in one direction. The other direction is unaffected.
     pub fn cut(&self, from: PeerId, to: PeerId) {
         let now = self.simulation.now();
         self.state(|state| *state.cuts.entry((from, to)).or_insert(now));
     }
 
-    /// Ends a cut of one direction.
+    /// Removes the cut of one direction.
     pub fn mend(&self, from: PeerId, to: PeerId) {
         self.state(|state| state.cuts.remove(&(from, to)));
     }
 
-    /// Ends all cuts, all lags and all faults.
+    /// Removes all cuts, lags and faults.
     pub fn heal(&self) {
         self.state(|state| {
             state.cuts.clear();
@@ -172,7 +173,7 @@ impl SimulatedNetwork {
     }
 
     fn state<T>(&self, step: impl FnOnce(&mut State) -> T) -> T {
-        step(&mut self.state.lock().expect("no step panics while it holds the lock"))
+        step(&mut self.state.lock().expect("the lock is not poisoned"))
     }
 
     fn version_of(&self, node: PeerId) -> u16 {
@@ -184,13 +185,14 @@ impl SimulatedNetwork {
         self.state(|state| state.faults)
     }
 
-    /// The node that answers for `id` now.
+    /// The running incarnation of `id`, if any.
     fn attached(&self, id: PeerId) -> Option<Attached> {
         self.state(|state| state.nodes.get(&id).cloned())
             .filter(|attached| attached.node.is_up())
     }
 
-    /// Whether `from` believes to be connected to `to`: connections need both directions, and cuts are noticed late.
+    /// Whether `from` considers itself connected to `to`. A connection needs both directions, and cuts are detected
+    /// with a delay.
     fn is_connected(&self, from: PeerId, to: PeerId) -> bool {
         let now = self.simulation.now();
         let cut = self.state(|state| {
@@ -206,7 +208,7 @@ impl SimulatedNetwork {
         self.state(|state| state.distances.get(&path).copied().unwrap_or(state.faults.delay_min))
     }
 
-    /// Takes a message to the other end of its path, or reports that it did not arrive once that can be noticed.
+    /// Simulates the transit of one message. If the message is lost, fails after the detection delay.
     async fn travel(&self, path: Path) -> Result<(), LinkError> {
         let faults = self.faults();
         let lag = self.state(|state| state.lags.get(&path).copied()).unwrap_or_default();
@@ -224,7 +226,7 @@ impl SimulatedNetwork {
         Ok(())
     }
 
-    /// Takes a request to its peer and the answer back.
+    /// Delivers a request to its peer, and the reply to the caller.
     async fn carry(self, (from, to): Path, lane: Lane, message: Message) -> Result<Message, LinkError> {
         self.travel((from, to)).await?;
         let reply = match self.attached(to) {
@@ -242,7 +244,7 @@ impl SimulatedNetwork {
         let reply = reply?;
         self.simulation
             .record(("answer", from, to, lane, reply.head.as_ref(), reply.body.len()));
-        fits(lane, &reply).map(|()| reply)
+        check_size(lane, &reply).map(|()| reply)
     }
 }
 
@@ -257,7 +259,7 @@ impl Network for Endpoint {
     fn call(&self, to: PeerId, lane: Lane, message: Message) -> Boxed<'static, Result<Message, LinkError>> {
         let (network, me, attached) = (self.network.clone(), self.me, self.attached.clone());
         Box::pin(async move {
-            fits(lane, &message)?;
+            check_size(lane, &message)?;
             if to == me {
                 let Attached { node, service } = attached;
                 let served = node.run(async move { service.serve(me, message).await }).await;
@@ -284,16 +286,16 @@ impl SimulatedNetwork {
         }
         let spawner = self.carrier.env().spawner;
         if self.simulation.chance(self.faults().duplicates_per_million) {
-            let twin = self.clone().carry(path, lane, message.clone());
-            spawner.spawn("twin", Box::pin(async move { drop(twin.await) }));
+            let duplicate = self.clone().carry(path, lane, message.clone());
+            spawner.spawn("twin", Box::pin(async move { drop(duplicate.await) }));
         }
-        let (answer, answered) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let carrying = self.carry(path, lane, message);
         let task = async move {
-            // A caller that gave up, or crashed, does not wait for this.
-            let _ = answer.send(carrying.await);
+            // The receiver is gone if the caller abandoned the call or crashed.
+            let _ = sender.send(carrying.await);
         };
         spawner.spawn("message", Box::pin(task));
-        answered.await.unwrap_or(Err(LinkError::Lost))
+        receiver.await.unwrap_or(Err(LinkError::Lost))
     }
 }

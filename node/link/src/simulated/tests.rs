@@ -9,19 +9,19 @@ const A: PeerId = PeerId([0xa; 32]);
 const B: PeerId = PeerId([0xb; 32]);
 const C: PeerId = PeerId([0xc; 32]);
 
-/// Counts what it serves and keeps the order in which requests came.
+/// An echo service that records requests in order of arrival.
 #[derive(Default)]
-struct Diary {
+struct RequestLog {
     served: Mutex<Vec<u64>>,
 }
 
-impl Diary {
+impl RequestLog {
     fn served(&self) -> Vec<u64> {
         self.served.lock().unwrap().clone()
     }
 }
 
-impl Service for Arc<Diary> {
+impl Service for Arc<RequestLog> {
     fn serve(&self, _from: PeerId, message: Message) -> Boxed<'static, Message> {
         self.served
             .lock()
@@ -38,39 +38,40 @@ fn request(number: u64) -> Message {
     }
 }
 
-/// Node A, its end of the network, node B and its diary.
+/// Node A's network endpoint, and node B with its request log.
 struct Pair {
     network: SimulatedNetwork,
     a: Arc<dyn Network>,
     b: SimulatedNode,
-    diary: Arc<Diary>,
+    log: Arc<RequestLog>,
 }
 
 fn pair(simulation: &Simulation, faults: Faults) -> Pair {
     let network = SimulatedNetwork::new(simulation, faults);
     let (node_a, b) = (simulation.node("a"), simulation.node("b"));
-    let diary = Arc::new(Diary::default());
-    let a = network.attach(&node_a, A, Arc::new(Arc::new(Diary::default())));
-    network.attach(&b, B, Arc::new(Arc::clone(&diary)));
-    Pair { network, a, b, diary }
+    let log = Arc::new(RequestLog::default());
+    let a = network.attach(&node_a, A, Arc::new(Arc::new(RequestLog::default())));
+    network.attach(&b, B, Arc::new(Arc::clone(&log)));
+    Pair { network, a, b, log }
 }
 
-/// Three nodes that call each other at random while messages are lost and nodes crash.
-fn bad_day(seed: u64) -> (u64, u64, u64) {
+/// Runs three nodes that call each other at random while messages are lost and nodes crash. Returns the simulation's
+/// digest and the numbers of successful and failed calls.
+fn faulty_run(seed: u64) -> (u64, u64, u64) {
     Simulation::run(seed, |simulation| async move {
         let network = SimulatedNetwork::new(&simulation, Faults::many());
-        let answered = Arc::new(AtomicU64::new(0));
+        let succeeded = Arc::new(AtomicU64::new(0));
         let failed = Arc::new(AtomicU64::new(0));
         let start = |node: SimulatedNode, me| {
-            let link = network.attach(&node, me, Arc::new(Arc::new(Diary::default())));
-            let (env, answered, failed) = (node.env(), Arc::clone(&answered), Arc::clone(&failed));
+            let link = network.attach(&node, me, Arc::new(Arc::new(RequestLog::default())));
+            let (env, succeeded, failed) = (node.env(), Arc::clone(&succeeded), Arc::clone(&failed));
             let calls = async move {
                 loop {
                     env.clock.sleep(Duration::from_millis(env.random_u64() % 20)).await;
                     let to = [A, B, C][(env.random_u64() % 3) as usize];
                     let call = link.call(to, Lane::Control, request(env.random_u64()));
                     match env.timeout(Duration::from_millis(500), call).await {
-                        Ok(Ok(_)) => answered.fetch_add(1, Ordering::SeqCst),
+                        Ok(Ok(_)) => succeeded.fetch_add(1, Ordering::SeqCst),
                         Ok(Err(_)) | Err(_) => failed.fetch_add(1, Ordering::SeqCst),
                     };
                 }
@@ -91,22 +92,22 @@ fn bad_day(seed: u64) -> (u64, u64, u64) {
         }
         (
             simulation.digest(),
-            answered.load(Ordering::SeqCst),
+            succeeded.load(Ordering::SeqCst),
             failed.load(Ordering::SeqCst),
         )
     })
 }
 
 #[test]
-fn the_same_seed_gives_the_same_bad_day() {
+fn same_seed_gives_the_same_faulty_run() {
     let mut digests = Vec::new();
     for seed in 0..10 {
-        let day = bad_day(seed);
-        assert_eq!(day, bad_day(seed), "seed {seed}");
-        let (digest, answered, failed) = day;
+        let run = faulty_run(seed);
+        assert_eq!(run, faulty_run(seed), "seed {seed}");
+        let (digest, succeeded, failed) = run;
         assert!(
-            answered > 100 && failed > 10,
-            "seed {seed}: {answered} answered, {failed} failed"
+            succeeded > 100 && failed > 10,
+            "seed {seed}: {succeeded} succeeded, {failed} failed"
         );
         digests.push(digest);
     }
@@ -115,13 +116,13 @@ fn the_same_seed_gives_the_same_bad_day() {
 }
 
 #[test]
-fn without_faults_every_call_is_answered_once() {
+fn without_faults_every_call_is_served_once() {
     Simulation::run(1, |simulation| async move {
-        let Pair { a, diary, .. } = pair(&simulation, Faults::none());
+        let Pair { a, log, .. } = pair(&simulation, Faults::none());
         for number in 0..100 {
             assert_eq!(a.call(B, Lane::Control, request(number)).await, Ok(request(number)));
         }
-        assert_eq!(diary.served(), Vec::from_iter(0..100));
+        assert_eq!(log.served(), Vec::from_iter(0..100));
         let too_large = Message {
             head: Bytes::new(),
             body: vec![0; Lane::Control.message_max_bytes() + 1].into(),
@@ -136,31 +137,31 @@ fn without_faults_every_call_is_answered_once() {
 }
 
 #[test]
-fn requests_overtake_each_other_and_are_served_twice() {
+fn requests_can_be_reordered_and_duplicated() {
     Simulation::run(2, |simulation| async move {
         let faults = Faults {
             duplicates_per_million: 500_000,
             jitter_max: Duration::from_millis(50),
             ..Faults::none()
         };
-        let Pair { a, diary, .. } = pair(&simulation, faults);
+        let Pair { a, log, .. } = pair(&simulation, faults);
         let mut calls = JoinSet::new();
         for number in 0..100 {
             calls.spawn(a.call(B, Lane::Control, request(number)));
         }
         assert!(calls.join_all().await.iter().all(Result::is_ok));
-        // Twins may be on their way still.
+        // Duplicates may still be in transit.
         simulation.sleep(Duration::from_secs(1)).await;
-        let served = diary.served();
+        let served = log.served();
         assert!((120..180).contains(&served.len()), "{} served", served.len());
         assert!(!served.is_sorted());
     });
 }
 
 #[test]
-fn what_is_lost_is_noticed_after_the_silence() {
+fn lost_message_fails_after_the_peer_timeout() {
     Simulation::run(3, |simulation| async move {
-        let Pair { a, diary, .. } = pair(
+        let Pair { a, log, .. } = pair(
             &simulation,
             Faults {
                 losses_per_million: 300_000,
@@ -171,62 +172,62 @@ fn what_is_lost_is_noticed_after_the_silence() {
         for number in 0..1_000 {
             calls.spawn(a.call(B, Lane::Control, request(number)));
         }
-        let answers = calls.join_all().await;
-        let answered = answers.iter().filter(|answer| answer.is_ok()).count();
+        let replies = calls.join_all().await;
+        let succeeded = replies.iter().filter(|reply| reply.is_ok()).count();
         assert!(
-            answers
+            replies
                 .iter()
-                .all(|answer| matches!(answer, Ok(_) | Err(LinkError::Lost)))
+                .all(|reply| matches!(reply, Ok(_) | Err(LinkError::Lost)))
         );
         assert!(
-            (420..560).contains(&answered),
-            "{answered} of 1000 answered, 490 expected"
+            (420..560).contains(&succeeded),
+            "{succeeded} of 1000 succeeded, 490 expected"
         );
         assert!(
-            (630..770).contains(&diary.served().len()),
+            (630..770).contains(&log.served().len()),
             "{} of 1000 served, 700 expected",
-            diary.served().len()
+            log.served().len()
         );
         assert!(simulation.now() >= Duration::from_secs(2));
     });
 }
 
 #[test]
-fn a_cut_has_a_direction() {
+fn cut_drops_only_one_direction() {
     Simulation::run(4, |simulation| async move {
-        let Pair { network, a, diary, .. } = pair(&simulation, Faults::none());
+        let Pair { network, a, log, .. } = pair(&simulation, Faults::none());
         network.cut(B, A);
         assert_eq!(a.call(B, Lane::Control, request(1)).await, Err(LinkError::Lost));
-        assert_eq!(diary.served(), [1], "the request passed, its answer did not");
+        assert_eq!(log.served(), [1], "the request was delivered, but its reply was lost");
         assert_eq!(a.call(B, Lane::Control, request(2)).await, Err(LinkError::NotConnected));
         network.mend(B, A);
         assert_eq!(a.call(B, Lane::Control, request(3)).await, Ok(request(3)));
         network.cut(A, B);
         assert_eq!(a.call(B, Lane::Control, request(4)).await, Err(LinkError::Lost));
-        assert_eq!(diary.served(), [1, 3]);
+        assert_eq!(log.served(), [1, 3]);
         network.heal();
         assert_eq!(a.call(B, Lane::Control, request(5)).await, Ok(request(5)));
     });
 }
 
 #[test]
-fn a_crashed_peer_is_away_until_it_is_attached_again() {
+fn crashed_peer_is_unreachable_until_reattached() {
     Simulation::run(5, |simulation| async move {
-        let Pair { network, a, b, diary } = pair(&simulation, Faults::none());
+        let Pair { network, a, b, log } = pair(&simulation, Faults::none());
         let call = a.call(B, Lane::Control, request(1));
         b.crash_after_polls(0);
         assert_eq!(call.await, Err(LinkError::Lost));
-        assert!(diary.served().is_empty());
+        assert!(log.served().is_empty());
         assert_eq!(a.call(B, Lane::Control, request(2)).await, Err(LinkError::NotConnected));
-        let reborn = b.restart();
+        let restarted = b.restart();
         assert_eq!(a.call(B, Lane::Control, request(3)).await, Err(LinkError::NotConnected));
-        network.attach(&reborn, B, Arc::new(Arc::clone(&diary)));
+        network.attach(&restarted, B, Arc::new(Arc::clone(&log)));
         assert_eq!(a.call(B, Lane::Control, request(4)).await, Ok(request(4)));
     });
 }
 
 #[test]
-fn distant_nodes_are_slow_to_answer() {
+fn distance_determines_the_round_trip_time() {
     Simulation::run(6, |simulation| async move {
         let Pair { network, a, b, .. } = pair(&simulation, Faults::none());
         network.set_distance(A, B, Duration::from_millis(50));
@@ -241,7 +242,7 @@ fn distant_nodes_are_slow_to_answer() {
 }
 
 #[test]
-fn a_lag_is_in_one_direction_and_nobody_knows_of_it() {
+fn lag_delays_one_direction_without_changing_the_estimate() {
     Simulation::run(7, |simulation| async move {
         let Pair { network, a, .. } = pair(&simulation, Faults::none());
         network.lag(A, B, Duration::from_millis(50));

@@ -1,4 +1,4 @@
-//! Frames that are written together.
+//! Batching of outgoing frames.
 
 use std::sync::Arc;
 

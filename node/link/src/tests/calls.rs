@@ -1,4 +1,4 @@
-//! What calls get for an answer while nothing is wrong.
+//! Calls over a healthy network.
 
 use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinSet;
@@ -7,8 +7,8 @@ use super::proxy::{Flow, Proxy};
 use super::*;
 
 #[tokio::test]
-async fn messages_come_back_whole_on_both_lanes_and_in_both_directions() {
-    within(async {
+async fn messages_are_echoed_intact_on_both_lanes_and_in_both_directions() {
+    with_timeout(async {
         let (first, second) = pair(echo()).await;
         let block: Vec<u8> = (0..4_u32 << 20).map(|index| (index % 251) as u8).collect();
         for (from, to) in [(&first, second.me()), (&second, first.me()), (&first, first.me())] {
@@ -30,26 +30,26 @@ async fn messages_come_back_whole_on_both_lanes_and_in_both_directions() {
 }
 
 #[tokio::test]
-async fn the_service_is_told_who_asks() {
-    within(async {
-        let service = Answering(|from: PeerId, _| async move { message(from.0.to_vec(), "") });
+async fn service_receives_the_id_of_the_caller() {
+    with_timeout(async {
+        let service = FnService(|from: PeerId, _| async move { message(from.0.to_vec(), "") });
         let (first, second) = pair(Arc::new(service)).await;
-        for asker in [&first, &second] {
-            let answer = asker
+        for caller in [&first, &second] {
+            let reply = caller
                 .call(second.me(), Lane::Control, Message::default())
                 .await
                 .unwrap();
-            assert_eq!(answer.head, asker.me().0.as_slice());
+            assert_eq!(reply.head, caller.me().0.as_slice());
         }
     })
     .await;
 }
 
-/// The first request is answered only after the last has arrived, so answers must overtake it.
+/// The first request completes only after the last has arrived, so other replies must overtake its reply.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn thousands_of_calls_share_a_connection_and_are_answered_in_any_order() {
+async fn thousands_of_calls_share_a_connection_and_complete_in_any_order() {
     const CALLS: usize = 5_000;
-    within(async {
+    with_timeout(async {
         let last_arrived = Arc::new(Semaphore::new(0));
         let service = move |_, message: Message| {
             let last_arrived = Arc::clone(&last_arrived);
@@ -62,35 +62,35 @@ async fn thousands_of_calls_share_a_connection_and_are_answered_in_any_order() {
                 message
             }
         };
-        let (first, second) = pair(Arc::new(Answering(service))).await;
+        let (first, second) = pair(Arc::new(FnService(service))).await;
         let mut calls = JoinSet::new();
         for number in 0..CALLS {
             let request = message(number.to_string(), vec![7; number % 3_000]);
-            let answer = first.call(second.me(), Lane::Control, request.clone());
-            calls.spawn(async move { answer.await == Ok(request) });
+            let reply = first.call(second.me(), Lane::Control, request.clone());
+            calls.spawn(async move { reply.await == Ok(request) });
         }
-        let answers = calls.join_all().await;
-        assert_eq!(answers.len(), CALLS);
-        assert!(answers.into_iter().all(|answer_is_right| answer_is_right));
+        let replies = calls.join_all().await;
+        assert_eq!(replies.len(), CALLS);
+        assert!(replies.into_iter().all(|is_correct| is_correct));
     })
     .await;
 }
 
-/// A proxy swallows the block half way; the row passes all the same.
+/// A proxy stalls the block partway through, and the row must still arrive.
 #[tokio::test]
-async fn a_block_on_its_way_does_not_delay_a_row() {
-    within(async {
-        let ((one, one_listens), (two, two_listens)) = (Node::new().await, Node::new().await);
+async fn block_in_transit_does_not_delay_a_row() {
+    with_timeout(async {
+        let ((one, one_listener), (two, two_listener)) = (Node::new().await, Node::new().await);
         let proxy = Proxy::before(&two.address).await;
-        let first = one.start(one_listens, vec![(two.id(), proxy.address.clone())], echo());
-        let _second = two.start(two_listens, vec![one.here()], echo());
+        let first = one.start(one_listener, vec![(two.id(), proxy.address.clone())], echo());
+        let _second = two.start(two_listener, vec![one.id_and_address()], echo());
         connected(&first).await;
         proxy.flow.send_replace(Flow::First(100_000));
         let mut block = first.call(two.id(), Lane::Bulk, message("", vec![0; 4 << 20]));
         tokio::select! {
             biased;
-            answer = &mut block => panic!("the block passed a proxy that stalled: {:?}", answer.map(|answer| answer.body.len())),
-            answer = first.call(two.id(), Lane::Control, message("row", "")) => assert!(answer.is_ok()),
+            reply = &mut block => panic!("the block passed a proxy that stalled: {:?}", reply.map(|reply| reply.body.len())),
+            reply = first.call(two.id(), Lane::Control, message("row", "")) => assert!(reply.is_ok()),
         }
         proxy.flow.send_replace(Flow::Everything);
         assert_eq!(block.await.unwrap().body.len(), 4 << 20);
@@ -99,55 +99,55 @@ async fn a_block_on_its_way_does_not_delay_a_row() {
 }
 
 #[tokio::test]
-async fn a_peer_works_on_a_bounded_number_of_requests_at_once() {
+async fn peer_serves_a_bounded_number_of_requests_concurrently() {
     const CALLS: usize = 200;
-    within(async {
-        let (begun, gate) = (Arc::new(Semaphore::new(0)), Arc::new(Semaphore::new(0)));
-        let held = (Arc::clone(&begun), Arc::clone(&gate));
+    with_timeout(async {
+        let (started, gate) = (Arc::new(Semaphore::new(0)), Arc::new(Semaphore::new(0)));
+        let held = (Arc::clone(&started), Arc::clone(&gate));
         let service = move |_, message: Message| {
-            let (begun, gate) = held.clone();
+            let (started, gate) = held.clone();
             async move {
                 if message.head.is_empty() {
-                    begun.add_permits(1);
+                    started.add_permits(1);
                     gate.acquire().await.unwrap().forget();
                 }
                 message
             }
         };
-        let (first, second) = pair(Arc::new(Answering(service))).await;
+        let (first, second) = pair(Arc::new(FnService(service))).await;
         let mut calls = JoinSet::new();
         for _ in 0..CALLS {
             calls.spawn(first.call(second.me(), Lane::Bulk, message("", vec![0; 1 << 16])));
         }
-        let allowed = Lane::Bulk.served_at_once_max();
-        begun.acquire_many(allowed as u32).await.unwrap().forget();
+        let allowed = Lane::Bulk.concurrency_max();
+        started.acquire_many(allowed as u32).await.unwrap().forget();
         for _ in 0..100 {
-            // Time enough for any further request to begin.
+            // Gives any further request time to start.
             first
                 .call(second.me(), Lane::Control, message("passes", ""))
                 .await
                 .unwrap();
         }
-        assert_eq!(begun.available_permits(), 0);
+        assert_eq!(started.available_permits(), 0);
         gate.add_permits(CALLS);
         assert!(calls.join_all().await.iter().all(Result::is_ok));
-        assert_eq!(begun.available_permits(), CALLS - allowed);
+        assert_eq!(started.available_permits(), CALLS - allowed);
     })
     .await;
 }
 
 #[tokio::test]
-async fn messages_and_answers_over_the_limit_are_refused_and_nothing_else_is() {
-    within(async {
+async fn only_oversized_requests_and_replies_are_rejected() {
+    with_timeout(async {
         let limit = Lane::Control.message_max_bytes();
-        let service = Answering(|_, request: Message| async move { message("", vec![0; request.body.len() + 1]) });
+        let service = FnService(|_, request: Message| async move { message("", vec![0; request.body.len() + 1]) });
         let (first, second) = pair(Arc::new(service)).await;
         let too_large = |bytes| Err(LinkError::TooLarge { bytes, limit });
         let call = |mesh: &Arc<Mesh>, bytes| mesh.call(second.me(), Lane::Control, message("", vec![0; bytes]));
-        for asker in [&first, &second] {
-            assert_eq!(call(asker, limit + 1).await, too_large(limit + 1));
-            assert_eq!(call(asker, limit).await, too_large(limit + 1));
-            assert_eq!(call(asker, limit - 1).await.unwrap().body.len(), limit);
+        for caller in [&first, &second] {
+            assert_eq!(call(caller, limit + 1).await, too_large(limit + 1));
+            assert_eq!(call(caller, limit).await, too_large(limit + 1));
+            assert_eq!(call(caller, limit - 1).await.unwrap().body.len(), limit);
         }
         assert_eq!(first.status()[0].control.connections, 1);
     })
@@ -155,27 +155,27 @@ async fn messages_and_answers_over_the_limit_are_refused_and_nothing_else_is() {
 }
 
 #[tokio::test]
-async fn a_call_that_is_given_up_is_served_to_its_end() {
-    within(async {
-        let (begun, ended) = (Arc::new(Semaphore::new(0)), Arc::new(Semaphore::new(0)));
+async fn abandoned_call_is_served_to_completion() {
+    with_timeout(async {
+        let (started, ended) = (Arc::new(Semaphore::new(0)), Arc::new(Semaphore::new(0)));
         let gate = Arc::new(Semaphore::new(0));
-        let held = (Arc::clone(&begun), Arc::clone(&gate), Arc::clone(&ended));
+        let held = (Arc::clone(&started), Arc::clone(&gate), Arc::clone(&ended));
         let service = move |_, message| {
-            let (begun, gate, ended) = held.clone();
+            let (started, gate, ended) = held.clone();
             async move {
-                begun.add_permits(1);
+                started.add_permits(1);
                 gate.acquire().await.unwrap().forget();
                 ended.add_permits(1);
                 message
             }
         };
-        let (first, second) = pair(Arc::new(Answering(service))).await;
-        for asker in [&first, &second] {
-            let call = asker.call(second.me(), Lane::Control, Message::default());
+        let (first, second) = pair(Arc::new(FnService(service))).await;
+        for caller in [&first, &second] {
+            let call = caller.call(second.me(), Lane::Control, Message::default());
             tokio::select! {
                 biased;
                 _ = call => panic!("the gate is closed"),
-                permit = begun.acquire() => permit.unwrap().forget(),
+                permit = started.acquire() => permit.unwrap().forget(),
             }
             gate.add_permits(1);
             ended.acquire().await.unwrap().forget();
@@ -185,16 +185,16 @@ async fn a_call_that_is_given_up_is_served_to_its_end() {
 }
 
 #[tokio::test]
-async fn a_service_that_panics_loses_its_call_and_no_other() {
-    within(async {
-        let service = Answering(|_, message: Message| async move {
+async fn service_panic_fails_only_its_own_call() {
+    with_timeout(async {
+        let service = FnService(|_, message: Message| async move {
             assert_ne!(message.head, "bad", "this panic is part of the test");
             message
         });
         let (first, second) = pair(Arc::new(service)).await;
-        for asker in [&first, &second] {
-            let good = asker.call(second.me(), Lane::Control, message("good", ""));
-            let bad = asker.call(second.me(), Lane::Control, message("bad", "")).await;
+        for caller in [&first, &second] {
+            let good = caller.call(second.me(), Lane::Control, message("good", ""));
+            let bad = caller.call(second.me(), Lane::Control, message("bad", "")).await;
             assert_eq!(bad, Err(LinkError::Lost));
             assert_eq!(good.await, Ok(message("good", "")));
         }
@@ -204,32 +204,32 @@ async fn a_service_that_panics_loses_its_call_and_no_other() {
 }
 
 #[tokio::test]
-async fn closing_lets_out_the_answers_that_are_being_made() {
-    within(async {
-        let (begun, begins) = oneshot::channel();
-        let begun = std::sync::Mutex::new(Some(begun));
+async fn close_waits_for_pending_replies() {
+    with_timeout(async {
+        let (started, start_signal) = oneshot::channel();
+        let started = std::sync::Mutex::new(Some(started));
         let gate = Arc::new(Semaphore::new(0));
         let opens = Arc::clone(&gate);
         let service = move |_, message| {
             let gate = Arc::clone(&opens);
-            if let Some(begun) = begun.lock().unwrap().take() {
-                begun.send(()).unwrap();
+            if let Some(started) = started.lock().unwrap().take() {
+                started.send(()).unwrap();
             }
             async move {
                 gate.acquire().await.unwrap().forget();
                 message
             }
         };
-        let ((one, one_listens), (mut two, two_listens)) = (Node::new().await, Node::new().await);
-        two.timing.close_grace_ms = HANGS_AFTER.as_millis() as u64;
-        let first = one.start(one_listens, vec![two.here()], echo());
-        let second = two.start(two_listens, vec![one.here()], Arc::new(Answering(service)));
+        let ((one, one_listener), (mut two, two_listener)) = (Node::new().await, Node::new().await);
+        two.timing.close_grace_ms = TEST_TIMEOUT.as_millis() as u64;
+        let first = one.start(one_listener, vec![two.id_and_address()], echo());
+        let second = two.start(two_listener, vec![one.id_and_address()], Arc::new(FnService(service)));
         connected(&first).await;
         let mut call = first.call(two.id(), Lane::Bulk, message("", vec![5; 1 << 20]));
         tokio::select! {
             biased;
             _ = &mut call => panic!("the gate is closed"),
-            begun = begins => begun.unwrap(),
+            started = start_signal => started.unwrap(),
         }
         let opening = async {
             assert_eq!(call.await.unwrap().body.len(), 1 << 20);
@@ -238,7 +238,7 @@ async fn closing_lets_out_the_answers_that_are_being_made() {
             let mut closing = std::pin::pin!(second.close());
             tokio::select! {
                 biased;
-                () = &mut closing => panic!("a request is unanswered"),
+                () = &mut closing => panic!("closed with a request in progress"),
                 () = tokio::task::yield_now() => gate.add_permits(1),
             }
             closing.await;

@@ -1,4 +1,4 @@
-//! Peers that go, come back, or fall silent.
+//! Peers that stop, restart or become silent.
 
 use tokio::sync::Semaphore;
 
@@ -6,22 +6,22 @@ use super::proxy::{Flow, Proxy};
 use super::*;
 
 #[tokio::test]
-async fn a_peer_that_restarts_is_found_again() {
-    within(async {
-        let ((one, one_listens), (two, two_listens)) = (Node::new().await, Node::new().await);
-        let first = one.start(one_listens, vec![two.here()], echo());
+async fn restarted_peer_is_reconnected() {
+    with_timeout(async {
+        let ((one, one_listener), (two, two_listener)) = (Node::new().await, Node::new().await);
+        let first = one.start(one_listener, vec![two.id_and_address()], echo());
         let arrived = Arc::new(Semaphore::new(0));
         let arrives = Arc::clone(&arrived);
-        let never = Answering(move |_, _| {
+        let never = FnService(move |_, _| {
             arrives.add_permits(1);
             std::future::pending()
         });
-        let second = two.start(two_listens, vec![one.here()], Arc::new(never));
+        let second = two.start(two_listener, vec![one.id_and_address()], Arc::new(never));
         connected(&first).await;
         let mut call = first.call(two.id(), Lane::Control, message("x", ""));
         tokio::select! {
             biased;
-            _ = &mut call => panic!("the service never answers"),
+            _ = &mut call => panic!("the service never replies"),
             permit = arrived.acquire() => permit.unwrap().forget(),
         }
         drop(second);
@@ -30,7 +30,7 @@ async fn a_peer_that_restarts_is_found_again() {
             first.call(two.id(), Lane::Control, message("x", "")).await,
             Err(LinkError::NotConnected)
         );
-        let _second = two.start(two.listen_again().await, vec![one.here()], echo());
+        let _second = two.start(two.listen_again().await, vec![one.id_and_address()], echo());
         connected(&first).await;
         assert_eq!(
             first.call(two.id(), Lane::Control, message("x", "")).await,
@@ -41,19 +41,19 @@ async fn a_peer_that_restarts_is_found_again() {
     .await;
 }
 
-/// The pause between attempts is endless here, so only the peer's own call can end it.
+/// The backoff is effectively infinite, so only the peer's incoming connection can interrupt it.
 #[tokio::test]
-async fn a_peer_that_dials_is_dialed_at_once() {
-    within(async {
-        let ((mut one, one_listens), (two, two_listens)) = (Node::new().await, Node::new().await);
-        drop(two_listens);
+async fn incoming_connection_interrupts_the_backoff() {
+    with_timeout(async {
+        let ((mut one, one_listener), (two, two_listener)) = (Node::new().await, Node::new().await);
+        drop(two_listener);
         let endless = u64::from(u32::MAX);
         one.timing = Timing {
             reconnect_min_ms: endless,
             reconnect_max_ms: endless,
             ..one.timing
         };
-        let first = one.start(one_listens, vec![two.here()], echo());
+        let first = one.start(one_listener, vec![two.id_and_address()], echo());
         first
             .until(|peers| {
                 [&peers[0].control, &peers[0].bulk]
@@ -61,16 +61,16 @@ async fn a_peer_that_dials_is_dialed_at_once() {
                     .all(|lane| matches!(lane.state, LaneState::Failing(_)))
             })
             .await;
-        let _second = two.start(two.listen_again().await, vec![one.here()], echo());
+        let _second = two.start(two.listen_again().await, vec![one.id_and_address()], echo());
         connected(&first).await;
     })
     .await;
 }
 
 #[tokio::test]
-async fn a_silent_peer_is_noticed_and_found_again_when_it_speaks() {
-    within(async {
-        let ((mut one, one_listens), (two, two_listens)) = (Node::new().await, Node::new().await);
+async fn silent_peer_is_detected_and_reconnected_when_it_recovers() {
+    with_timeout(async {
+        let ((mut one, one_listener), (two, two_listener)) = (Node::new().await, Node::new().await);
         one.timing = Timing {
             peer_silence_ms: 200,
             beat_interval_ms: 20,
@@ -78,8 +78,8 @@ async fn a_silent_peer_is_noticed_and_found_again_when_it_speaks() {
             ..one.timing
         };
         let proxy = Proxy::before(&two.address).await;
-        let first = one.start(one_listens, vec![(two.id(), proxy.address.clone())], echo());
-        let _second = two.start(two_listens, vec![one.here()], echo());
+        let first = one.start(one_listener, vec![(two.id(), proxy.address.clone())], echo());
+        let _second = two.start(two_listener, vec![one.id_and_address()], echo());
         connected(&first).await;
         proxy.flow.send_replace(Flow::Nothing);
         let calls = [Lane::Control, Lane::Bulk].map(|lane| first.call(two.id(), lane, message("x", "")));
@@ -102,23 +102,23 @@ async fn a_silent_peer_is_noticed_and_found_again_when_it_speaks() {
     .await;
 }
 
-/// An answer takes more than twice the silence allowed, in which nothing but beats is exchanged.
+/// The reply takes more than twice the peer timeout, during which only heartbeats are exchanged.
 #[tokio::test]
-async fn a_slow_answer_is_no_silence() {
-    within(async {
-        let ((mut one, one_listens), (mut two, two_listens)) = (Node::new().await, Node::new().await);
+async fn slow_reply_does_not_trigger_the_peer_timeout() {
+    with_timeout(async {
+        let ((mut one, one_listener), (mut two, two_listener)) = (Node::new().await, Node::new().await);
         let timing = Timing {
             peer_silence_ms: 400,
             beat_interval_ms: 20,
             ..one.timing
         };
         (one.timing, two.timing) = (timing, timing);
-        let first = one.start(one_listens, vec![two.here()], echo());
-        let slow = Answering(|_, message| async {
+        let first = one.start(one_listener, vec![two.id_and_address()], echo());
+        let slow = FnService(|_, message| async {
             tokio::time::sleep(Duration::from_millis(2_300)).await;
             message
         });
-        let _second = two.start(two_listens, vec![one.here()], Arc::new(slow));
+        let _second = two.start(two_listener, vec![one.id_and_address()], Arc::new(slow));
         connected(&first).await;
         let block = message("", vec![1; 1 << 20]);
         assert_eq!(first.call(two.id(), Lane::Bulk, block.clone()).await, Ok(block));
@@ -128,15 +128,15 @@ async fn a_slow_answer_is_no_silence() {
 }
 
 #[tokio::test]
-async fn the_round_trip_time_becomes_known() {
-    within(async {
-        let ((mut one, one_listens), (two, two_listens)) = (Node::new().await, Node::new().await);
+async fn round_trip_time_is_measured() {
+    with_timeout(async {
+        let ((mut one, one_listener), (two, two_listener)) = (Node::new().await, Node::new().await);
         one.timing.beat_interval_ms = 1;
-        let first = one.start(one_listens, vec![two.here()], echo());
-        let _second = two.start(two_listens, vec![one.here()], echo());
+        let first = one.start(one_listener, vec![two.id_and_address()], echo());
+        let _second = two.start(two_listener, vec![one.id_and_address()], echo());
         connected(&first).await;
         while first.status()[0].round_trip.is_none() {
-            // Each call is a round trip in which the pong comes nearer.
+            // Each call waits for one round trip, which gives the pong time to arrive.
             first.call(two.id(), Lane::Control, Message::default()).await.unwrap();
         }
         assert_eq!(
@@ -150,19 +150,19 @@ async fn the_round_trip_time_becomes_known() {
 /// Only the first node has many peers, so the two sides ping at different rates.
 #[tokio::test]
 async fn call_on_an_idle_connection_of_a_large_cluster_detects_a_silent_peer() {
-    within(async {
-        let ((mut one, one_listens), (two, two_listens)) = (Node::new().await, Node::new().await);
+    with_timeout(async {
+        let ((mut one, one_listener), (two, two_listener)) = (Node::new().await, Node::new().await);
         one.timing = Timing {
             peer_silence_ms: 400,
             beat_interval_ms: 20,
             ..one.timing
         };
         let proxy = Proxy::before(&two.address).await;
-        let first = one.start(one_listens, Vec::new(), echo());
+        let first = one.start(one_listener, Vec::new(), echo());
         let without_address = (0..20).map(|number| (PeerId([number; 32]), Vec::new()));
         let second = (two.id(), vec![proxy.address.clone()]);
         first.set_peers(without_address.chain([second]).collect());
-        let _second = two.start(two_listens, vec![one.here()], echo());
+        let _second = two.start(two_listener, vec![one.id_and_address()], echo());
         first.until(|_| first.is_connected(two.id())).await;
         let call = || first.call(two.id(), Lane::Control, message("x", ""));
         assert_eq!(call().await, Ok(message("x", "")));

@@ -4,7 +4,7 @@ mod batches;
 mod calls;
 mod faults;
 mod proxy;
-mod refusals;
+mod rejections;
 
 use std::future::Future;
 use std::sync::Arc;
@@ -19,18 +19,20 @@ use super::{
     PeerStatus, Service, Timing,
 };
 
-/// No test takes so long unless it hangs.
-const HANGS_AFTER: Duration = Duration::from_secs(60);
+/// A test that takes this long is considered to hang.
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Ends a test that hangs.
-async fn within<T>(test: impl Future<Output = T>) -> T {
-    tokio::time::timeout(HANGS_AFTER, test).await.expect("the test hangs")
+/// Panics if the test hangs.
+async fn with_timeout<T>(test: impl Future<Output = T>) -> T {
+    tokio::time::timeout(TEST_TIMEOUT, test)
+        .await
+        .expect("the test timed out")
 }
 
-/// A service made of a function.
-struct Answering<F>(F);
+/// A service implemented by a closure.
+struct FnService<F>(F);
 
-impl<F, A> Service for Answering<F>
+impl<F, A> Service for FnService<F>
 where
     F: Fn(PeerId, Message) -> A + Send + Sync + 'static,
     A: Future<Output = Message> + Send + 'static,
@@ -41,7 +43,7 @@ where
 }
 
 fn echo() -> Arc<dyn Service> {
-    Arc::new(Answering(|_, message| async { message }))
+    Arc::new(FnService(|_, message| async { message }))
 }
 
 fn message(head: impl Into<Bytes>, body: impl Into<Bytes>) -> Message {
@@ -51,7 +53,7 @@ fn message(head: impl Into<Bytes>, body: impl Into<Bytes>) -> Message {
     }
 }
 
-/// A node that can be started, again and again, under the same name at the same address.
+/// A node that can be started repeatedly with the same identity and address.
 #[derive(Clone)]
 struct Node {
     identity: Identity,
@@ -62,7 +64,7 @@ struct Node {
 }
 
 impl Node {
-    /// A node and the listener that it starts with.
+    /// Creates a node, and the listener for its first start.
     async fn new() -> (Self, TcpListener) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
@@ -87,7 +89,7 @@ impl Node {
         self.identity.peer_id()
     }
 
-    fn here(&self) -> (PeerId, String) {
+    fn id_and_address(&self) -> (PeerId, String) {
         (self.id(), self.address.clone())
     }
 
@@ -105,7 +107,7 @@ impl Node {
         })
     }
 
-    /// The address again, as soon as the life before has given it up.
+    /// Binds the node's address again, as soon as the previous incarnation has released it.
     async fn listen_again(&self) -> TcpListener {
         loop {
             match TcpListener::bind(&self.address).await {
@@ -116,11 +118,11 @@ impl Node {
     }
 }
 
-/// Two nodes that are connected; `service` is the second one's.
+/// Starts two connected nodes. The second one runs `service`.
 async fn pair(service: Arc<dyn Service>) -> (Arc<Mesh>, Arc<Mesh>) {
-    let ((one, one_listens), (two, two_listens)) = (Node::new().await, Node::new().await);
-    let first = one.start(one_listens, vec![two.here()], echo());
-    let second = two.start(two_listens, vec![one.here()], service);
+    let ((one, one_listener), (two, two_listener)) = (Node::new().await, Node::new().await);
+    let first = one.start(one_listener, vec![two.id_and_address()], echo());
+    let second = two.start(two_listener, vec![one.id_and_address()], service);
     connected(&first).await;
     connected(&second).await;
     (first, second)
@@ -130,7 +132,7 @@ async fn connected(mesh: &Mesh) {
     mesh.until(|peers| peers.iter().all(PeerStatus::is_connected)).await;
 }
 
-/// Waits until the control lane to the only peer failed for a reason, and gives it.
+/// Waits until the control lane to the only peer fails, and returns the error.
 async fn failure(mesh: &Mesh) -> HandshakeError {
     let mut found = None;
     mesh.until(|peers| {

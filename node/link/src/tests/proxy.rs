@@ -1,4 +1,4 @@
-//! A TCP proxy that stalls when it is told to, without closing anything.
+//! A TCP proxy that can stall traffic without closing connections.
 
 use std::sync::Arc;
 
@@ -8,12 +8,12 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// What the proxy lets through.
+/// The traffic that the proxy forwards.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Flow {
     Everything,
     Nothing,
-    /// So many bytes in each direction of each connection.
+    /// Only this many bytes in each direction of each connection.
     First(usize),
 }
 

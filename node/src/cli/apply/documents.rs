@@ -11,9 +11,9 @@ use trellis_s3api::portal::BODY_MAX_BYTES;
 use trellis_s3api::settings::exposure::{PublicThrough, public_through};
 use trellis_s3api::settings::{Settings, SettingsChange};
 
-use super::file::{Wanted, WantedBucket};
+use super::file::{WantedBucket, WantedState};
 use super::inputs::DeclaredDocuments;
-use super::plan::Present;
+use super::plan::CurrentState;
 
 pub(super) struct DocumentPlan {
     /// `None` if the documents are already as declared.
@@ -25,8 +25,8 @@ pub(super) struct DocumentPlan {
 pub(super) fn plan(
     bucket: &WantedBucket,
     declared: &DeclaredDocuments,
-    wanted: &Wanted,
-    present: &Present,
+    wanted: &WantedState,
+    present: &CurrentState,
 ) -> Result<DocumentPlan, String> {
     let now = present.documents.get(&bucket.name).cloned().unwrap_or_default();
     let mut changed = declared.clone();
@@ -87,8 +87,8 @@ fn is_same_policy(policy: &Document, keys: &BTreeSet<String>, now: &BucketDocume
 fn principals(
     policy: &Document,
     bucket: &WantedBucket,
-    wanted: &Wanted,
-    present: &Present,
+    wanted: &WantedState,
+    present: &CurrentState,
 ) -> Result<BTreeSet<String>, String> {
     let existing = present.buckets.iter().find(|found| found.name == bucket.name);
     let resolve = |name: &String| {
@@ -102,7 +102,7 @@ fn principals(
             Some(_) => Err(format!(
                 "the policy names {name}, but several access keys have that name; use an ID from `trellis key list`"
             )),
-            None if wanted.key_called(name).is_some() => Ok(name.clone()),
+            None if wanted.find_key(name).is_some() => Ok(name.clone()),
             None => Err(format!(
                 "the policy names the access key {name}, which does not exist; add a [[key]] for it, or correct the name"
             )),
@@ -111,7 +111,7 @@ fn principals(
     policy.principals.iter().map(resolve).collect()
 }
 
-fn check_source_buckets(policy: &Document, wanted: &Wanted, present: &Present) -> Result<(), String> {
+fn check_source_buckets(policy: &Document, wanted: &WantedState, present: &CurrentState) -> Result<(), String> {
     let declared = wanted.bucket.iter().flat_map(|bucket| &bucket.aliases);
     let mut aliases = present
         .buckets

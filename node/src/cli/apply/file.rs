@@ -12,19 +12,19 @@ use trellis_s3api::settings::consistency::ReadMode;
 use super::literals;
 use crate::cli::bucket::consistency;
 
-/// How a cluster is to be. What is not said stays as it is.
+/// The desired state of a cluster. Anything that the file omits stays unchanged.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(super) struct Wanted {
+pub(super) struct WantedState {
     pub(super) key: Vec<WantedKey>,
     pub(super) bucket: Vec<WantedBucket>,
     pub(super) layout: WantedLayout,
     pub(super) node: Vec<WantedNode>,
 }
 
-impl Wanted {
+impl WantedState {
     /// Parses a file with the same tolerance for encodings, and the same hints, as the configuration of a node.
-    pub(super) fn parse(bytes: &[u8]) -> Result<Wanted, String> {
+    pub(super) fn parse(bytes: &[u8]) -> Result<WantedState, String> {
         let text = text::decode(bytes)?;
         let wanted = toml::from_str(&text).map_err(|error| match error.message() {
             // The usual message quotes the line, which would put the secret in a log.
@@ -38,13 +38,13 @@ impl Wanted {
     }
 
     /// The declared key with this ID or, failing that, this name.
-    pub(super) fn key_called(&self, called: &str) -> Option<&WantedKey> {
+    pub(super) fn find_key(&self, called: &str) -> Option<&WantedKey> {
         let by_id = self.key.iter().find(|key| key.id.as_deref() == Some(called));
         by_id.or_else(|| self.key.iter().find(|key| key.name == called))
     }
 }
 
-/// An access key, which its name stands for.
+/// An access key, identified by its name.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct WantedKey {
@@ -55,21 +55,21 @@ pub(super) struct WantedKey {
     pub(super) operator: Option<bool>,
 }
 
-/// A bucket, and who may use it. Keys are named by their names or ids.
+/// A bucket and its permissions. Access keys are given by name or ID.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct WantedBucket {
     pub(super) name: String,
     pub(super) owner: String,
-    /// Exactly these read, if it is said.
+    /// The complete list of keys with read permission, if specified.
     pub(super) read: Option<Vec<String>>,
-    /// Exactly these read and write, if it is said.
+    /// The complete list of keys with read and write permission, if specified.
     pub(super) write: Option<Vec<String>>,
-    /// Whether everybody reads.
+    /// Whether anonymous users can read the objects.
     pub(super) public: Option<bool>,
-    /// Exactly this much it may hold, if it is said: an empty one is no limit.
+    /// The complete quota, if specified. An empty table removes the quota.
     pub(super) quota: Option<WantedQuota>,
-    /// These further names it has at least.
+    /// Aliases to add. Existing aliases are never removed.
     #[serde(default)]
     pub(super) aliases: Vec<String>,
     /// Whether versioning is enabled. False suspends it in a bucket that has it.
@@ -144,7 +144,7 @@ fn duration<'de, D: Deserializer<'de>>(
     parse(&text).map(Some).map_err(de::Error::custom)
 }
 
-/// The most that a bucket may hold.
+/// The quota of a bucket.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct WantedQuota {
@@ -153,7 +153,7 @@ pub(super) struct WantedQuota {
     pub(super) bytes: Option<u64>,
 }
 
-/// How everything is kept.
+/// The replication settings of the layout.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct WantedLayout {
@@ -161,11 +161,11 @@ pub(super) struct WantedLayout {
     pub(super) zone_redundancy: Option<Redundancy>,
 }
 
-/// The part of a node in the layout.
+/// The role of a node in the layout.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct WantedNode {
-    /// A beginning of its id, its zone, a tag, or the name of its machine.
+    /// A prefix of the node's ID, its zone, a tag, or its host name.
     pub(super) name: String,
     pub(super) zone: Option<String>,
     #[serde(default, deserialize_with = "size")]

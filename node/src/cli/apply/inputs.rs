@@ -10,7 +10,7 @@ use trellis_s3api::bucket::{AccessKey, Secret};
 use trellis_s3api::front::document::{Document, Kind};
 use trellis_store::NewKey;
 
-use super::file::{DocumentSource, Wanted, WantedBucket, WantedKey};
+use super::file::{DocumentSource, WantedBucket, WantedKey, WantedState};
 
 /// The declared documents of a bucket. `None` removes one.
 pub(super) type DeclaredDocuments = BTreeMap<Kind, Option<Document>>;
@@ -25,7 +25,7 @@ pub(super) struct Inputs {
 
 impl Inputs {
     /// Relative paths are resolved against `directory`.
-    pub(super) fn read(wanted: &Wanted, directory: &Path) -> Result<Inputs, String> {
+    pub(super) fn read(wanted: &WantedState, directory: &Path) -> Result<Inputs, String> {
         let mut inputs = Inputs::default();
         for key in &wanted.key {
             let read = credentials(key, directory).map_err(|problem| format!("key {}: {problem}", key.name))?;

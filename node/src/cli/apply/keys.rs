@@ -4,13 +4,17 @@ use trellis_admin::{ImportState, NewKeyName, NewKeyRights, check_key_name};
 use trellis_store::{KeySummary, NewKey};
 
 use super::file::WantedKey;
-use super::plan::{Edit, NoPlan, Present, rejected};
+use super::plan::{CurrentState, Edit, PlanError, rejected};
 
 /// `credentials` are the declared ID and secret, if there are any.
-pub(super) fn plan(wanted: &WantedKey, credentials: Option<&NewKey>, present: &Present) -> Result<Vec<Edit>, NoPlan> {
-    let is_odd = |c: char| c.is_control() || c == '[' || c == ']';
-    if wanted.name.trim().is_empty() || wanted.name.chars().any(is_odd) {
-        return Err(NoPlan::KeyName);
+pub(super) fn plan(
+    wanted: &WantedKey,
+    credentials: Option<&NewKey>,
+    present: &CurrentState,
+) -> Result<Vec<Edit>, PlanError> {
+    let is_invalid = |c: char| c.is_control() || c == '[' || c == ']';
+    if wanted.name.trim().is_empty() || wanted.name.chars().any(is_invalid) {
+        return Err(PlanError::KeyName);
     }
     check_key_name(&wanted.name).map_err(rejected)?;
     let Some(key) = existing(wanted, &present.keys)? else {
@@ -36,13 +40,13 @@ pub(super) fn plan(wanted: &WantedKey, credentials: Option<&NewKey>, present: &P
 }
 
 /// The existing key that a `[[key]]` describes.
-fn existing<'k>(wanted: &WantedKey, keys: &'k [KeySummary]) -> Result<Option<&'k KeySummary>, NoPlan> {
+fn existing<'k>(wanted: &WantedKey, keys: &'k [KeySummary]) -> Result<Option<&'k KeySummary>, PlanError> {
     let name = &wanted.name;
     let named: Vec<&KeySummary> = keys.iter().filter(|key| key.has_global_name(name)).collect();
     let Some(id) = &wanted.id else {
         return match named.as_slice() {
             [] | [_] => Ok(named.first().copied()),
-            _ => Err(NoPlan::SeveralKeys(name.clone())),
+            _ => Err(PlanError::SeveralKeys(name.clone())),
         };
     };
     match (keys.iter().find(|key| key.id == *id), named.first()) {

@@ -72,12 +72,12 @@ fn is_text(path: &[&str]) -> bool {
 mod tests {
     use std::path::Path;
 
-    use super::super::file::Wanted;
+    use super::super::file::WantedState;
     use super::super::inputs::Inputs;
 
     /// The stored text of the bucket's documents.
     fn stored(settings: &str) -> Result<String, String> {
-        let wanted = Wanted::parse(format!("[[bucket]]\nname = 'logs'\nowner = 'a'\n{settings}").as_bytes())?;
+        let wanted = WantedState::parse(format!("[[bucket]]\nname = 'logs'\nowner = 'a'\n{settings}").as_bytes())?;
         let documents = Inputs::read(&wanted, Path::new(""))?.documents.into_values().flatten();
         Ok(documents.filter_map(|(_, document)| Some(document?.text)).collect())
     }

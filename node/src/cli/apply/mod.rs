@@ -1,4 +1,6 @@
-//! `trellis apply`.
+//! `trellis apply`: makes a cluster match a declarative file.
+//!
+//! The command reads the current state, plans and validates all edits, and only then executes them.
 
 mod consistency;
 mod documents;
@@ -27,11 +29,11 @@ use trellis_admin::{Client, ClientError, ImportCheck, ImportedSecret, KeySecret,
 
 use super::CliResult;
 use super::bucket::versioning::{set_lock, set_versioning};
-use super::terminal::asking::Asking;
-use super::terminal::output::{Exit, quoted, say};
-use file::Wanted;
+use super::terminal::admin::AdminArgs;
+use super::terminal::output::{Exit, print_line, quoted};
+use file::WantedState;
 use inputs::Inputs;
-use plan::{Edit, Present, plan};
+use plan::{CurrentState, Edit, plan};
 use versioning::VersioningEdit;
 
 const SECRET_MODE: u32 = 0o600;
@@ -58,7 +60,7 @@ pub(super) struct Apply {
     #[arg(long, value_name = "FILE")]
     secrets: Option<PathBuf>,
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 impl Apply {
@@ -67,28 +69,28 @@ impl Apply {
             file,
             diff,
             secrets,
-            asking,
+            admin,
         } = self;
         let wanted = read(&file)?;
         let inputs = Inputs::read(&wanted, file.parent().unwrap_or(Path::new("")))?;
         let secrets = secrets.unwrap_or_else(|| file.with_extension("credentials"));
-        asking.ask(async |mut node| {
+        admin.with_node(async |mut node| {
             let present = present(&mut node, &wanted, &inputs).await?;
             let steps = plan(&wanted, &inputs, &present)?;
             check(&mut node, &steps, &present, &secrets).await?;
             warnings::print(&mut node, &wanted, &inputs, &present).await?;
             if diff {
-                tell(&asking, &steps, json!({}))?;
+                print_steps(&admin, &steps, json!({}))?;
                 return if steps.is_empty() { Ok(()) } else { Err(Exit(2).into()) };
             }
             let stages = steps.iter().any(|step| matches!(step, Edit::Stage(_)));
-            let mut work = Work {
+            let mut work = Executor {
                 node: &mut node,
                 secrets: &secrets,
                 new_keys: Vec::new(),
             };
             for step in &steps {
-                work.carry_out(step).await.map_err(|error| format!("{step}: {error}"))?;
+                work.execute(step).await.map_err(|error| format!("{step}: {error}"))?;
             }
             let new_keys = work.new_keys;
             let layout = if stages {
@@ -97,8 +99,8 @@ impl Apply {
                 None
             };
             let secrets = (!new_keys.is_empty()).then(|| secrets.to_string_lossy().into_owned());
-            tell(
-                &asking,
+            print_steps(
+                &admin,
                 &steps,
                 json!({ "new_keys": new_keys, "secrets": secrets, "layout": layout }),
             )
@@ -106,14 +108,14 @@ impl Apply {
     }
 }
 
-fn read(path: &Path) -> Result<Wanted, String> {
+fn read(path: &Path) -> Result<WantedState, String> {
     let bytes = std::fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
-    Wanted::parse(&bytes).map_err(|problem| format!("{}: {problem}", path.display()))
+    WantedState::parse(&bytes).map_err(|problem| format!("{}: {problem}", path.display()))
 }
 
 /// Reads the parts of the cluster's state that the plan depends on.
-async fn present(node: &mut Client, wanted: &Wanted, inputs: &Inputs) -> Result<Present, ClientError> {
-    let mut present = Present {
+async fn present(node: &mut Client, wanted: &WantedState, inputs: &Inputs) -> Result<CurrentState, ClientError> {
+    let mut present = CurrentState {
         keys: node.get("/v1/keys").await?,
         buckets: node.get("/v1/buckets").await?,
         layout: node.get("/v1/layout").await?,
@@ -146,9 +148,9 @@ async fn present(node: &mut Client, wanted: &Wanted, inputs: &Inputs) -> Result<
 }
 
 /// The checks that need the node or the file system. They run before the first change, and also for `--diff`.
-async fn check(node: &mut Client, steps: &[Edit], present: &Present, secrets: &Path) -> CliResult {
+async fn check(node: &mut Client, steps: &[Edit], present: &CurrentState, secrets: &Path) -> CliResult {
     if steps.iter().any(|step| matches!(step, Edit::CreateKey(_))) {
-        check_writable(secrets).map_err(unwritten(secrets))?;
+        check_writable(secrets).map_err(secrets_error(secrets))?;
     }
     let changes: Vec<&Change> = steps.iter().filter_map(Edit::layout_change).collect();
     if changes.is_empty() {
@@ -174,27 +176,27 @@ fn check_writable(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Carries out steps.
-struct Work<'w> {
+/// Executes the steps of a plan.
+struct Executor<'w> {
     node: &'w mut Client,
     secrets: &'w Path,
     new_keys: Vec<String>,
 }
 
-impl Work<'_> {
-    async fn carry_out(&mut self, step: &Edit) -> CliResult {
-        let coded = |part: &str| utf8_percent_encode(part, NON_ALPHANUMERIC).to_string();
+impl Executor<'_> {
+    async fn execute(&mut self, step: &Edit) -> CliResult {
+        let url_encode = |part: &str| utf8_percent_encode(part, NON_ALPHANUMERIC).to_string();
         let node = &mut *self.node;
         match step {
             Edit::CreateKey(new) => {
-                // One that cannot be written would make a key that nobody can use.
-                append(self.secrets, "").map_err(unwritten(self.secrets))?;
+                // Check the file first, because a key whose secret cannot be saved is unusable.
+                append(self.secrets, "").map_err(secrets_error(self.secrets))?;
                 let key: KeySecret = node.post("/v1/keys", new).await?;
                 let profile = format!(
                     "[{}]\naws_access_key_id = {}\naws_secret_access_key = {}\n\n",
                     key.name, key.id, key.secret
                 );
-                append(self.secrets, &profile).map_err(unwritten(self.secrets))?;
+                append(self.secrets, &profile).map_err(secrets_error(self.secrets))?;
                 self.new_keys.push(key.name);
             }
             Edit::ImportKey(id, secret, key) => {
@@ -204,14 +206,16 @@ impl Work<'_> {
                     .await?;
             }
             Edit::ImportSecret(id, secret) => {
-                let (path, secret) = (format!("/v1/keys/{}/import-secret", coded(id)), secret.0.clone());
+                let (path, secret) = (format!("/v1/keys/{}/import-secret", url_encode(id)), secret.0.clone());
                 let _: Value = node.post(&path, &ImportedSecret { secret }).await?;
             }
             Edit::SetDocuments(bucket, documents) => {
                 let _: Value = node.post(&format!("/v1/buckets/{bucket}/documents"), documents).await?;
             }
             Edit::ChangeKey(id, rights) => {
-                let _: Value = node.post(&format!("/v1/keys/{}/rights", coded(id)), rights).await?;
+                let _: Value = node
+                    .post(&format!("/v1/keys/{}/rights", url_encode(id)), rights)
+                    .await?;
             }
             Edit::CreateBucket(new) => {
                 let _: Value = node.post("/v1/buckets", new).await?;
@@ -245,7 +249,7 @@ impl Work<'_> {
     }
 }
 
-/// Has the nodes decide on the layout that was staged.
+/// Applies the staged changes, and returns the version of the new layout.
 async fn apply_layout(node: &mut Client) -> Result<u64, ClientError> {
     let preview: Preview = match node.get("/v1/layout/preview").await {
         Ok(preview) => preview,
@@ -262,7 +266,8 @@ async fn apply_layout(node: &mut Client) -> Result<u64, ClientError> {
     }
 }
 
-/// Nothing was staged before, and nothing is to stay behind that the next run would stumble over.
+/// Discards the staged changes, which would block the next run, and returns `error`. Nothing was staged before this
+/// run.
 async fn revert(node: &mut Client, error: ClientError) -> ClientError {
     let reverted: Result<Value, ClientError> = node.delete_for("/v1/layout/staged").await;
     drop(reverted);
@@ -280,7 +285,7 @@ fn append(path: &Path, text: &str) -> io::Result<()> {
     file.sync_all()
 }
 
-fn unwritten(path: &Path) -> impl FnOnce(io::Error) -> String {
+fn secrets_error(path: &Path) -> impl FnOnce(io::Error) -> String {
     move |error| {
         format!(
             "cannot write secrets to {}: {error}; choose another file with --secrets",
@@ -289,23 +294,23 @@ fn unwritten(path: &Path) -> impl FnOnce(io::Error) -> String {
     }
 }
 
-fn tell(asking: &Asking, steps: &[Edit], more: Value) -> CliResult {
+fn print_steps(admin: &AdminArgs, steps: &[Edit], more: Value) -> CliResult {
     let changes: Vec<String> = steps.iter().map(ToString::to_string).collect();
-    if asking.is_json() {
+    if admin.is_json() {
         let mut all = more;
         all["changes"] = json!(changes);
-        return asking.print(&all, |_| String::new());
+        return admin.print(&all, |_| String::new());
     }
     if changes.is_empty() {
-        say("No changes: the cluster matches the file.");
+        print_line("No changes: the cluster matches the file.");
         return Ok(());
     }
-    say(changes.join("\n"));
+    print_line(changes.join("\n"));
     if let Some(path) = more["secrets"].as_str() {
-        say(format!("\nThe secrets of new keys are in {}.", quoted(Path::new(path))));
+        print_line(format!("\nThe secrets of new keys are in {}.", quoted(Path::new(path))));
     }
     if let Some(version) = more["layout"].as_u64() {
-        say(format!(
+        print_line(format!(
             "\nLayout {version} is applied. Follow the data migration with `trellis layout show`."
         ));
     }

@@ -1,4 +1,4 @@
-//! What is to be done for a cluster to be as it is wanted.
+//! Plans the edits that take a cluster from its current state to the desired one.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,7 +6,7 @@ use std::fmt;
 use trellis_admin::layout::{Change, LayoutReport, Role};
 use trellis_admin::{
     BucketDocuments, BucketSummary, BucketVersioning, Documents, Exposure, ImportState, NewAlias, NewBucket,
-    NewKeyName, NewKeyRights, NewRight, RightSummary, blocked, bucket_name, called, matching,
+    NewKeyName, NewKeyRights, NewRight, RightSummary, bucket_name, find_nodes, matching, public_access_blocked_message,
 };
 use trellis_s3api::bucket::{EVERYONE, Secret};
 use trellis_s3api::settings::consistency::{Consistency, ContentAddressing};
@@ -14,7 +14,7 @@ use trellis_s3api::settings::exposure::PublicThrough;
 use trellis_s3api::settings::quota::Quota;
 use trellis_store::{KeySummary, RightChange};
 
-use super::file::{Wanted, WantedBucket, WantedNode};
+use super::file::{WantedBucket, WantedNode, WantedState};
 use super::inputs::Inputs;
 use super::versioning::{self, VersioningEdit};
 use super::{consistency, documents, keys};
@@ -23,9 +23,9 @@ use crate::cli::bucket::create::content_addressing;
 use crate::cli::bucket::quota::shown;
 use crate::cli::bucket::versioning::retention;
 
-/// How a cluster is.
+/// The current state of a cluster.
 #[derive(Debug, Clone)]
-pub(super) struct Present {
+pub(super) struct CurrentState {
     pub(super) keys: Vec<KeySummary>,
     pub(super) buckets: Vec<BucketSummary>,
     pub(super) layout: LayoutReport,
@@ -39,7 +39,7 @@ pub(super) struct Present {
     pub(super) imports: BTreeMap<String, ImportState>,
 }
 
-/// One change.
+/// One step of a plan.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Edit {
     CreateKey(NewKeyName),
@@ -56,9 +56,9 @@ pub(super) enum Edit {
     Stage(Change),
 }
 
-/// Why there is no plan. Nothing was changed.
+/// Why planning failed. Nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(super) enum NoPlan {
+pub(super) enum PlanError {
     #[error(
         "bucket {bucket} refers to the access key {key}, which does not exist; add a [[key]] for it, or correct the name"
     )]
@@ -86,12 +86,12 @@ pub(super) enum NoPlan {
     Rejected(String),
 }
 
-/// Compares what is with what is wanted.
-pub(super) fn plan(wanted: &Wanted, inputs: &Inputs, present: &Present) -> Result<Vec<Edit>, NoPlan> {
+/// Returns the edits in the order in which they must be executed.
+pub(super) fn plan(wanted: &WantedState, inputs: &Inputs, present: &CurrentState) -> Result<Vec<Edit>, PlanError> {
     let mut steps = Vec::new();
-    no_doubles("key", wanted.key.iter().map(|key| &key.name))?;
-    no_doubles("the access key ID", wanted.key.iter().filter_map(|key| key.id.as_ref()))?;
-    no_doubles("bucket", wanted.bucket.iter().map(|bucket| &bucket.name))?;
+    check_unique("key", wanted.key.iter().map(|key| &key.name))?;
+    check_unique("the access key ID", wanted.key.iter().filter_map(|key| key.id.as_ref()))?;
+    check_unique("bucket", wanted.bucket.iter().map(|bucket| &bucket.name))?;
     check_bucket_names(&wanted.bucket, &present.buckets)?;
     for key in &wanted.key {
         steps.extend(keys::plan(key, inputs.credentials.get(&key.name), present)?);
@@ -111,17 +111,20 @@ pub(super) fn plan(wanted: &Wanted, inputs: &Inputs, present: &Present) -> Resul
             away: None,
         }));
     }
-    let nodes = wanted.node.iter().flat_map(|node| called(&layout.nodes, &node.name));
+    let nodes = wanted
+        .node
+        .iter()
+        .flat_map(|node| find_nodes(&layout.nodes, &node.name));
     let nodes: Vec<&String> = nodes.map(|node| &node.id).collect();
     for node in &wanted.node {
         steps.extend(node_step(node, layout)?);
     }
-    no_doubles("node", nodes.into_iter())?;
+    check_unique("node", nodes.into_iter())?;
     Ok(steps)
 }
 
 /// Each bucket name and alias must be valid, and must refer to only one bucket.
-fn check_bucket_names(wanted: &[WantedBucket], existing: &[BucketSummary]) -> Result<(), NoPlan> {
+fn check_bucket_names(wanted: &[WantedBucket], existing: &[BucketSummary]) -> Result<(), PlanError> {
     let mut buckets: BTreeMap<&String, &String> = BTreeMap::new();
     for bucket in existing {
         buckets.extend(
@@ -134,7 +137,7 @@ fn check_bucket_names(wanted: &[WantedBucket], existing: &[BucketSummary]) -> Re
     }
     for bucket in wanted {
         let names = || [&bucket.name].into_iter().chain(&bucket.aliases);
-        no_doubles("the bucket name", names())?;
+        check_unique("the bucket name", names())?;
         for name in names() {
             bucket_name(name).map_err(rejected)?;
             if let Some(other) = buckets
@@ -142,35 +145,35 @@ fn check_bucket_names(wanted: &[WantedBucket], existing: &[BucketSummary]) -> Re
                 .filter(|other| **other != bucket.name)
             {
                 let (name, bucket) = (name.clone(), other.clone());
-                return Err(NoPlan::NameTaken { name, bucket });
+                return Err(PlanError::NameTaken { name, bucket });
             }
         }
     }
     Ok(())
 }
 
-pub(super) fn rejected(error: impl ToString) -> NoPlan {
-    NoPlan::Rejected(error.to_string())
+pub(super) fn rejected(error: impl ToString) -> PlanError {
+    PlanError::Rejected(error.to_string())
 }
 
-fn no_doubles<'n>(what: &str, names: impl Iterator<Item = &'n String>) -> Result<(), NoPlan> {
+fn check_unique<'n>(what: &str, names: impl Iterator<Item = &'n String>) -> Result<(), PlanError> {
     let mut names: Vec<&String> = names.collect();
     names.sort();
-    let double = names.windows(2).find(|pair| pair[0] == pair[1]);
-    double.map_or(Ok(()), |pair| Err(NoPlan::Twice(format!("{what} {}", pair[0]))))
+    let duplicate = names.windows(2).find(|pair| pair[0] == pair[1]);
+    duplicate.map_or(Ok(()), |pair| Err(PlanError::Twice(format!("{what} {}", pair[0]))))
 }
 
-/// A key that a bucket names: the id of one that is there, or the name of one that will be.
+/// Resolves a bucket's reference to a key: to the ID of an existing key, or to the declared ID or name of a new one.
 ///
 /// `home` is the ID of the bucket, if the key may be one that was created for it.
-fn key_of(
+fn resolve_key(
     named: &str,
     bucket: &str,
     home: Option<&str>,
-    wanted: &Wanted,
+    wanted: &WantedState,
     keys: &[KeySummary],
-) -> Result<String, NoPlan> {
-    let declared = wanted.key_called(named);
+) -> Result<String, PlanError> {
+    let declared = wanted.find_key(named);
     let named = declared.and_then(|key| key.id.as_deref()).unwrap_or(named);
     let is_declared = declared.is_some();
     let mut found = matching(keys, named, home);
@@ -183,11 +186,11 @@ fn key_of(
             Ok(key.id.clone())
         }
         [] if is_declared => Ok(named.to_owned()),
-        [] => Err(NoPlan::NoKey {
+        [] => Err(PlanError::NoKey {
             key: named.to_owned(),
             bucket: bucket.to_owned(),
         }),
-        _ => Err(NoPlan::SeveralKeys(named.to_owned())),
+        _ => Err(PlanError::SeveralKeys(named.to_owned())),
     }
 }
 
@@ -198,12 +201,14 @@ fn public_step(
     bucket: &WantedBucket,
     now: Option<&BucketSummary>,
     documents: Option<&[PublicThrough]>,
-    present: &Present,
-) -> Result<Option<RightChange>, NoPlan> {
+    present: &CurrentState,
+) -> Result<Option<RightChange>, PlanError> {
     let has_permission = now.is_some_and(|now| now.public_through.contains(&PublicThrough::Permission));
     match bucket.public {
         None => Ok(None),
-        Some(true) if now.is_some_and(|now| now.blocks_public_access) => Err(rejected(blocked(&bucket.name))),
+        Some(true) if now.is_some_and(|now| now.blocks_public_access) => {
+            Err(rejected(public_access_blocked_message(&bucket.name)))
+        }
         Some(true) => Ok((!has_permission).then_some(RightChange::AllowRead)),
         Some(false) => {
             let mut exposure = present.exposure.get(&bucket.name).cloned().unwrap_or_default();
@@ -222,16 +227,22 @@ fn public_step(
 
 fn plan_bucket(
     bucket: &WantedBucket,
-    wanted: &Wanted,
+    wanted: &WantedState,
     inputs: &Inputs,
-    present: &Present,
+    present: &CurrentState,
     steps: &mut Vec<Edit>,
-) -> Result<(), NoPlan> {
+) -> Result<(), PlanError> {
     let name = &bucket.name;
     let now = present.buckets.iter().find(|found| found.name == *name);
-    let key = |named: &String| key_of(named, name, now.map(|now| now.id.as_str()), wanted, &present.keys);
-    let all = |named: &Option<Vec<String>>| named.iter().flatten().map(key).collect::<Result<Vec<String>, NoPlan>>();
-    let owner = key_of(&bucket.owner, name, None, wanted, &present.keys)?;
+    let key = |named: &String| resolve_key(named, name, now.map(|now| now.id.as_str()), wanted, &present.keys);
+    let all = |named: &Option<Vec<String>>| {
+        named
+            .iter()
+            .flatten()
+            .map(key)
+            .collect::<Result<Vec<String>, PlanError>>()
+    };
+    let owner = resolve_key(&bucket.owner, name, None, wanted, &present.keys)?;
     let (read, write) = (all(&bucket.read)?, all(&bucket.write)?);
     let mut change = |key: &str, change| {
         let key = key.to_owned();
@@ -243,7 +254,7 @@ fn plan_bucket(
         Some(now) if now.owner == owner => {}
         Some(now) => {
             change(&owner, RightChange::Own);
-            // As the store does it.
+            // Mirror the store, in which the previous owner keeps write access.
             rights.retain(|right| right.key != owner);
             rights.push(RightSummary {
                 key: now.owner.clone(),
@@ -267,7 +278,7 @@ fn plan_bucket(
         .iter()
         .filter(|right| !read.contains(&right.key) && !write.contains(&right.key))
     {
-        // Who writes is in the one list, who only reads in the other.
+        // A permission is revoked only if the file specifies the list that covers it.
         let is_listed = if right.writes { &bucket.write } else { &bucket.read };
         if is_listed.is_some() {
             change(&right.key, RightChange::DenyAll);
@@ -292,7 +303,7 @@ fn plan_bucket(
         steps.push(Edit::AddAlias(name.clone(), NewAlias { alias }));
     }
     let state = present.versioning.get(name).copied().unwrap_or_default();
-    if let Some(edit) = versioning::plan(bucket, state).map_err(NoPlan::Rejected)? {
+    if let Some(edit) = versioning::plan(bucket, state).map_err(PlanError::Rejected)? {
         steps.push(Edit::Versioning(name.clone(), edit));
     }
     // After versioning, without which lifecycle rules delete permanently, and before `public = false`, which fails while
@@ -321,22 +332,22 @@ fn plan_bucket(
     Ok(())
 }
 
-fn node_step(wanted: &WantedNode, layout: &LayoutReport) -> Result<Option<Edit>, NoPlan> {
+fn node_step(wanted: &WantedNode, layout: &LayoutReport) -> Result<Option<Edit>, PlanError> {
     let name = &wanted.name;
-    let node = match called(&layout.nodes, name).as_slice() {
-        [] => return Err(NoPlan::NoNode(name.clone())),
+    let node = match find_nodes(&layout.nodes, name).as_slice() {
+        [] => return Err(PlanError::NoNode(name.clone())),
         [node] => *node,
-        _ => return Err(NoPlan::SeveralNodes(name.clone())),
+        _ => return Err(PlanError::SeveralNodes(name.clone())),
     };
     let role = match (wanted.capacity, wanted.gateway) {
-        (Some(_), true) => return Err(NoPlan::Gateway(name.clone())),
+        (Some(_), true) => return Err(PlanError::Gateway(name.clone())),
         (Some(capacity_bytes), false) => Some(Role::Storage { capacity_bytes }),
         (None, true) => Some(Role::Gateway),
         (None, false) => None,
     };
     let Some(now) = layout.roles.iter().find(|role| role.id == node.id) else {
         if wanted.zone.is_none() || role.is_none() {
-            return Err(NoPlan::Incomplete(name.clone()));
+            return Err(PlanError::Incomplete(name.clone()));
         }
         return Ok(Some(Edit::Stage(Change::Assign {
             node: node.id.clone(),
@@ -345,7 +356,7 @@ fn node_step(wanted: &WantedNode, layout: &LayoutReport) -> Result<Option<Edit>,
             tags: wanted.tags.clone(),
         })));
     };
-    // One that was away when the layout was made gets its part again by itself.
+    // A node that was left out while offline regains its role automatically.
     let offered = match now.role {
         Role::Absent { capacity_bytes } => Role::Storage { capacity_bytes },
         role @ (Role::Storage { .. } | Role::Gateway) => role,
@@ -390,10 +401,10 @@ impl Edit {
     }
 }
 
-/// What it does, with a sign for what is new, changed, or taken away.
+/// One line of the diff: `+` adds, `~` changes and `-` removes.
 impl fmt::Display for Edit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let yes = |so: bool| if so { "yes" } else { "no" };
+        let yes = |flag: bool| if flag { "yes" } else { "no" };
         match self {
             Edit::CreateKey(new) => write!(f, "+ key {}", new.name),
             Edit::ImportKey(id, _, new) => write!(f, "+ key {}, ID {id}", new.name),
@@ -414,13 +425,13 @@ impl fmt::Display for Edit {
                 addressing.map_or(Ok(()), |addressing| write!(f, ", {}", content_addressing(addressing)))
             }
             Edit::ChangeRight(bucket, NewRight { key, change }) => {
-                let who = if key == EVERYONE { "everyone" } else { key };
+                let grantee = if key == EVERYONE { "everyone" } else { key };
                 match change {
-                    RightChange::AllowRead => write!(f, "+ bucket {bucket}: {who} can read"),
-                    RightChange::AllowWrite => write!(f, "+ bucket {bucket}: {who} can read and write"),
-                    RightChange::Own => write!(f, "~ bucket {bucket}: {who} becomes the owner"),
-                    RightChange::DenyWrite => write!(f, "- bucket {bucket}: {who} can only read"),
-                    RightChange::DenyAll => write!(f, "- bucket {bucket}: {who} loses access"),
+                    RightChange::AllowRead => write!(f, "+ bucket {bucket}: {grantee} can read"),
+                    RightChange::AllowWrite => write!(f, "+ bucket {bucket}: {grantee} can read and write"),
+                    RightChange::Own => write!(f, "~ bucket {bucket}: {grantee} becomes the owner"),
+                    RightChange::DenyWrite => write!(f, "- bucket {bucket}: {grantee} can only read"),
+                    RightChange::DenyAll => write!(f, "- bucket {bucket}: {grantee} loses access"),
                 }
             }
             Edit::SetQuota(bucket, quota) => write!(f, "~ bucket {bucket}: quota {}", shown(quota)),

@@ -1,4 +1,4 @@
-//! What is planned, carried out on a cluster that is a list of facts.
+//! Tests of planning, which execute the plans on an in-memory cluster state.
 
 use std::collections::BTreeMap;
 
@@ -8,9 +8,9 @@ use trellis_config::Redundancy;
 use trellis_s3api::settings::exposure::PublicThrough;
 use trellis_store::{KeySummary, RightChange};
 
-use super::file::Wanted;
+use super::file::WantedState;
 use super::inputs::Inputs;
-use super::plan::{Edit, NoPlan, Present};
+use super::plan::{CurrentState, Edit, PlanError};
 use super::versioning::VersioningEdit;
 
 const FILE: &str = r#"
@@ -40,16 +40,16 @@ zone = "home"
 capacity = "2TB"
 "#;
 
-fn wanted(text: &str) -> Wanted {
+fn wanted(text: &str) -> WantedState {
     toml::from_str(text).unwrap()
 }
 
-fn plan(wanted: &Wanted, present: &Present) -> Result<Vec<Edit>, NoPlan> {
+fn plan(wanted: &WantedState, present: &CurrentState) -> Result<Vec<Edit>, PlanError> {
     super::plan::plan(wanted, &Inputs::default(), present)
 }
 
-/// One node in a zone, and nothing stored.
-fn fresh() -> Present {
+/// An empty cluster of one node.
+fn fresh() -> CurrentState {
     let role = RoleReport {
         id: "0123456789".to_owned(),
         zone: "attic".to_owned(),
@@ -86,7 +86,7 @@ fn fresh() -> Present {
         staged: StagedReport::default(),
         moving: Vec::new(),
     };
-    Present {
+    CurrentState {
         keys: Vec::new(),
         buckets: Vec::new(),
         layout,
@@ -97,13 +97,13 @@ fn fresh() -> Present {
     }
 }
 
-fn id(present: &Present, named: &str) -> String {
+fn id(present: &CurrentState, named: &str) -> String {
     let key = present.keys.iter().find(|key| key.id == named || key.name == named);
     key.map_or_else(|| named.to_owned(), |key| key.id.clone())
 }
 
-/// Does what the admin API does.
-fn carry_out(present: &mut Present, step: Edit) {
+/// Simulates the effect of a step in the admin API.
+fn execute(present: &mut CurrentState, step: Edit) {
     match step {
         Edit::CreateKey(new) => present.keys.push(KeySummary {
             id: format!("TK{}", present.keys.len()),
@@ -186,23 +186,23 @@ fn right_of(key: String, writes: bool) -> RightSummary {
     RightSummary { key, name, writes }
 }
 
-/// Makes the cluster so, and returns what was done.
-fn apply(text: &str, present: &mut Present) -> Vec<String> {
+/// Plans and executes a file, checks that a second run changes nothing, and returns the diff.
+fn apply(text: &str, present: &mut CurrentState) -> Vec<String> {
     let steps = plan(&wanted(text), present).unwrap();
-    let told = steps.iter().map(ToString::to_string).collect();
-    steps.into_iter().for_each(|step| carry_out(present, step));
+    let diff = steps.iter().map(ToString::to_string).collect();
+    steps.into_iter().for_each(|step| execute(present, step));
     assert_eq!(
         plan(&wanted(text), present),
         Ok(Vec::new()),
         "the second run has nothing to do"
     );
-    told
+    diff
 }
 
 #[test]
-fn what_is_missing_is_made_and_the_second_run_changes_nothing() {
+fn missing_resources_are_created_and_a_second_run_changes_nothing() {
     let mut present = fresh();
-    let told = apply(FILE, &mut present);
+    let diff = apply(FILE, &mut present);
     let all = [
         "+ key backups",
         "+ key gallery",
@@ -214,11 +214,11 @@ fn what_is_missing_is_made_and_the_second_run_changes_nothing() {
         "~ layout, 3 replicas",
         "~ node 0123456789, zone home, capacity 2TB",
     ];
-    assert_eq!(told, all);
+    assert_eq!(diff, all);
 }
 
 #[test]
-fn only_what_the_file_speaks_of_is_changed() {
+fn settings_that_the_file_omits_are_unchanged() {
     let mut present = fresh();
     apply(FILE, &mut present);
     let other = "[[bucket]]\nname = \"photos\"\nowner = \"gallery\"\n";
@@ -226,45 +226,45 @@ fn only_what_the_file_speaks_of_is_changed() {
     assert_eq!(present.buckets[0].quota.bytes, Some(500_000_000_000));
     assert!(present.buckets[0].is_public && present.buckets[0].rights == [right_of("TK0".to_owned(), true)]);
     let readers = format!("{other}read = [\"TK0\"]\nwrite = []\npublic = false\n");
-    let told = apply(&readers, &mut present);
+    let diff = apply(&readers, &mut present);
     assert_eq!(
-        told,
+        diff,
         [
             "- bucket photos: TK0 can only read",
             "- bucket photos: everyone loses access"
         ]
     );
-    let nobody = format!("{other}read = []\nquota = {{}}\n");
+    let private = format!("{other}read = []\nquota = {{}}\n");
     assert_eq!(
-        apply(&nobody, &mut present),
+        apply(&private, &mut present),
         ["- bucket photos: TK0 loses access", "~ bucket photos: quota unlimited"]
     );
 }
 
 #[test]
-fn who_means_nobody_or_several_is_told() {
+fn unknown_and_ambiguous_names_are_rejected() {
     let mut present = fresh();
-    let no_plan = |text: &str, present: &Present| plan(&wanted(text), present).unwrap_err();
+    let no_plan = |text: &str, present: &CurrentState| plan(&wanted(text), present).unwrap_err();
     let bucket = "[[bucket]]\nname = \"photos\"\nowner = \"anna\"\n";
-    assert!(matches!(no_plan(bucket, &present), NoPlan::NoKey { .. }));
+    assert!(matches!(no_plan(bucket, &present), PlanError::NoKey { .. }));
     let key = "[[key]]\nname = \"anna\"\n";
-    assert!(matches!(no_plan(&key.repeat(2), &present), NoPlan::Twice(_)));
+    assert!(matches!(no_plan(&key.repeat(2), &present), PlanError::Twice(_)));
     apply(key, &mut present);
     let twin = present.keys[0].clone();
     present.keys.push(KeySummary {
         id: "TWIN".to_owned(),
         ..twin
     });
-    assert_eq!(no_plan(bucket, &present), NoPlan::SeveralKeys("anna".to_owned()));
+    assert_eq!(no_plan(bucket, &present), PlanError::SeveralKeys("anna".to_owned()));
     assert_eq!(
         no_plan("[[node]]\nname = \"cellar\"\n", &present),
-        NoPlan::NoNode("cellar".to_owned())
+        PlanError::NoNode("cellar".to_owned())
     );
     assert_eq!(
         plan(&wanted("[[node]]\nname = \"attic-pc\"\n"), &present),
         Ok(Vec::new())
     );
-    assert!(toml::from_str::<Wanted>("[[bucket]]\nname = \"a\"\nowner = \"b\"\nquota = 1\n").is_err());
+    assert!(toml::from_str::<WantedState>("[[bucket]]\nname = \"a\"\nowner = \"b\"\nquota = 1\n").is_err());
 }
 
 #[test]
@@ -276,14 +276,14 @@ fn file_is_read_however_it_was_saved() {
         FILE.replace('\n', "\r\n").into_bytes(),
         FILE.replace("\"2TB\"", "2_000_000_000_000").into_bytes(),
     ] {
-        assert_eq!(Wanted::parse(&saved), Ok(wanted(FILE)));
+        assert_eq!(WantedState::parse(&saved), Ok(wanted(FILE)));
     }
     for (saved, cause) in [
         (FILE.replacen("= ", "=\u{a0}", 1), "U+00A0"),
         (FILE.replace("\"home\"", "“home”"), "typographic"),
         (FILE.replace("\"2TB\"", "2"), "such as 2TB"),
     ] {
-        let error = Wanted::parse(saved.as_bytes()).unwrap_err();
+        let error = WantedState::parse(saved.as_bytes()).unwrap_err();
         assert!(error.contains(cause), "{error}");
     }
 }
@@ -339,10 +339,13 @@ fn key_that_a_bucket_owner_created_is_not_adopted() {
         planned(&reader("photos", "admin")).unwrap(),
         "+ bucket photos: CHILD can read"
     );
-    assert!(matches!(planned(&reader("other", "admin")), Err(NoPlan::NoKey { .. })));
+    assert!(matches!(
+        planned(&reader("other", "admin")),
+        Err(PlanError::NoKey { .. })
+    ));
     assert!(matches!(
         planned(&reader("other", "photos/admin")),
-        Err(NoPlan::Rejected(_))
+        Err(PlanError::Rejected(_))
     ));
 }
 
@@ -353,7 +356,7 @@ fn public_bucket_gets_the_permission_even_if_it_has_a_website() {
     present.buckets[0].public_through = vec![PublicThrough::Website];
     assert_eq!(apply(FILE, &mut present).len(), 1);
     present.buckets[0].blocks_public_access = true;
-    assert!(matches!(plan(&wanted(FILE), &present), Err(NoPlan::Rejected(_))));
+    assert!(matches!(plan(&wanted(FILE), &present), Err(PlanError::Rejected(_))));
 }
 
 fn photos_with(settings: &str) -> String {
@@ -427,6 +430,6 @@ fn impossible_versioning_settings_are_rejected_before_any_change() {
 
 #[test]
 fn inline_secret_is_rejected_without_being_quoted() {
-    let error = Wanted::parse(b"[[key]]\nname = 'app'\nsecret = 'hidden'\n").unwrap_err();
+    let error = WantedState::parse(b"[[key]]\nname = 'app'\nsecret = 'hidden'\n").unwrap_err();
     assert!(error.contains("secret_file") && !error.contains("hidden"), "{error}");
 }

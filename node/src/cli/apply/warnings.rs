@@ -7,14 +7,19 @@ use trellis_s3api::settings::versioning::Versioning;
 use trellis_s3api::settings::{Setting, SettingsChange};
 
 use super::documents::bucket_with;
-use super::file::Wanted;
+use super::file::WantedState;
 use super::inputs::Inputs;
-use super::plan::Present;
+use super::plan::CurrentState;
 use crate::cli::CliResult;
 use crate::cli::bucket::warn_about_policy;
 
 /// Covers the buckets for which the file declares a policy or versioning. The other of the two may already be set.
-pub(super) async fn print(node: &mut Client, wanted: &Wanted, inputs: &Inputs, present: &Present) -> CliResult {
+pub(super) async fn print(
+    node: &mut Client,
+    wanted: &WantedState,
+    inputs: &Inputs,
+    present: &CurrentState,
+) -> CliResult {
     for bucket in &wanted.bucket {
         let name = &bucket.name;
         let declared = inputs

@@ -7,7 +7,7 @@ use trellis_s3api::settings::consistency::{Consistency, ContentAddressing, MAX_S
 
 use super::path_part;
 use crate::cli::CliResult;
-use crate::cli::terminal::asking::{Asking, seconds};
+use crate::cli::terminal::admin::{AdminArgs, seconds};
 
 /// Show or set the read mode of a bucket.
 ///
@@ -30,7 +30,7 @@ pub(in crate::cli) struct ReadModes {
     #[command(flatten)]
     changes: Changes,
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 #[derive(Debug, Default, PartialEq, Eq, Args)]
@@ -98,15 +98,15 @@ pub(in crate::cli) fn offline(text: &str) -> Result<u32, String> {
 
 impl ReadModes {
     pub(super) fn run(self) -> CliResult {
-        let ReadModes { name, changes, asking } = self;
-        asking.ask(async |mut node| {
+        let ReadModes { name, changes, admin } = self;
+        admin.with_node(async |mut node| {
             let path = format!("/v1/buckets/{}", path_part(&name)?);
             let mut bucket: BucketSummary = node.get(&path).await?;
             if changes != Changes::default() {
                 let wanted = changes.applied_to(bucket.consistency)?;
                 bucket = node.post(&format!("{path}/consistency"), &wanted).await?;
             }
-            asking.print(&bucket.consistency, |consistency| {
+            admin.print(&bucket.consistency, |consistency| {
                 let lines = consequences(consistency, bucket.content_addressing);
                 format!("read mode of {name}: {}\n\n{}", summary(consistency), lines.join("\n"))
             })

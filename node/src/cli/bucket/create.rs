@@ -6,7 +6,7 @@ use trellis_s3api::settings::consistency::ContentAddressing;
 
 use super::{owner, versioning};
 use crate::cli::CliResult;
-use crate::cli::terminal::asking::Asking;
+use crate::cli::terminal::admin::AdminArgs;
 
 /// Create a bucket for an access key.
 #[derive(Debug, Args)]
@@ -34,7 +34,7 @@ pub(in crate::cli) struct Create {
     #[arg(long, requires = "content_addressed", conflicts_with_all = ["versioning", "object_lock"])]
     allow_delete: bool,
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 impl Create {
@@ -45,7 +45,7 @@ impl Create {
             content_addressed: self.content_addressed,
             allow_delete: self.allow_delete,
         };
-        self.asking.ask(async |mut node| {
+        self.admin.with_node(async |mut node| {
             let bucket: BucketSummary = node.post("/v1/buckets", &new).await?;
             let name = &bucket.name;
             let incomplete = |command| {
@@ -65,7 +65,7 @@ impl Create {
             } else if let Some(addressing) = bucket.content_addressing {
                 features = format!(", {}", content_addressing(addressing));
             }
-            self.asking.print(&bucket, |bucket| format!("created bucket {name} for {}{features}", owner(bucket)))
+            self.admin.print(&bucket, |bucket| format!("created bucket {name} for {}{features}", owner(bucket)))
         })
     }
 }

@@ -2,11 +2,11 @@
 
 use clap::Args;
 use serde_json::json;
-use trellis_admin::{BucketSummary, Client, PurgePage, PurgeRequest, not_purgeable};
+use trellis_admin::{BucketSummary, Client, PurgePage, PurgeRequest, not_purgeable_message};
 
 use super::path_part;
 use crate::cli::CliResult;
-use crate::cli::terminal::asking::Asking;
+use crate::cli::terminal::admin::AdminArgs;
 use crate::cli::terminal::confirm::confirmed;
 use crate::cli::terminal::output::{counted, note};
 
@@ -26,19 +26,19 @@ pub(in crate::cli) struct Delete {
     #[arg(long, requires = "purge")]
     yes: bool,
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 impl Delete {
     pub(super) fn run(self) -> CliResult {
-        self.asking.ask(async |mut node| {
+        self.admin.with_node(async |mut node| {
             let name = path_part(&self.name)?;
             if self.purge {
                 return self.purge(&mut node, name).await;
             }
             node.delete(&format!("/v1/buckets/{name}")).await?;
             let deleted = json!({ "deleted": name });
-            self.asking.print(&deleted, |_| format!("deleted bucket {name}"))
+            self.admin.print(&deleted, |_| format!("deleted bucket {name}"))
         })
     }
 
@@ -48,7 +48,7 @@ impl Delete {
             .content_addressing
             .is_none_or(|addressing| addressing.allow_delete)
         {
-            return Err(not_purgeable(name).into());
+            return Err(not_purgeable_message(name).into());
         }
         if !self.yes {
             note(format!(
@@ -73,7 +73,7 @@ impl Delete {
                 };
                 format!(
                     "the purge stopped{progress}: {error}\nTo continue, run: trellis bucket delete {name} --purge{}",
-                    self.asking.options()
+                    self.admin.options()
                 )
             })?;
             objects += page.objects;
@@ -82,7 +82,7 @@ impl Delete {
                 break;
             }
         }
-        self.asking.print(&json!({ "deleted": name, "objects": objects }), |_| {
+        self.admin.print(&json!({ "deleted": name, "objects": objects }), |_| {
             format!("deleted bucket {name} and {}", counted(objects, "object", "objects"))
         })
     }

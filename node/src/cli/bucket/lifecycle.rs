@@ -6,7 +6,7 @@ use trellis_admin::{BucketDocuments, ConfirmLifecycle};
 
 use super::path_part;
 use crate::cli::CliResult;
-use crate::cli::terminal::asking::Asking;
+use crate::cli::terminal::admin::AdminArgs;
 use crate::cli::terminal::confirm::confirmed;
 use crate::cli::terminal::output::note;
 
@@ -23,17 +23,17 @@ pub(in crate::cli) struct Confirm {
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 impl Confirm {
     pub(super) fn run(self) -> CliResult {
-        self.asking.ask(async |mut node| {
+        self.admin.with_node(async |mut node| {
             let name = path_part(&self.name)?;
             let now: BucketDocuments = node.get(&format!("/v1/buckets/{name}/documents")).await?;
             let Some(lifecycle) = now.documents.lifecycle.filter(|_| now.lifecycle_paused) else {
                 let unchanged = json!({ "bucket": name, "resumed": false });
-                return (self.asking).print(&unchanged, |_| format!("bucket {name} has no paused lifecycle rules"));
+                return (self.admin).print(&unchanged, |_| format!("bucket {name} has no paused lifecycle rules"));
             };
             note(format!("The paused rules of bucket {name}:\n{}", readable(&lifecycle)));
             if !self.yes && !confirmed("Resume these rules? They can permanently delete objects.")? {
@@ -42,7 +42,7 @@ impl Confirm {
             let path = format!("/v1/buckets/{name}/confirm-lifecycle");
             let _: BucketDocuments = node.post(&path, &ConfirmLifecycle { lifecycle }).await?;
             let resumed = json!({ "bucket": name, "resumed": true });
-            (self.asking).print(&resumed, |_| format!("resumed the lifecycle rules of bucket {name}"))
+            (self.admin).print(&resumed, |_| format!("resumed the lifecycle rules of bucket {name}"))
         })
     }
 }

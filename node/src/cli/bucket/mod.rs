@@ -19,8 +19,8 @@ use trellis_s3api::settings::exposure::{PublicThrough, WebsiteScope};
 use trellis_store::{RightChange, ShardReport};
 
 use super::names::Names;
-use super::terminal::asking::Asking;
-use super::terminal::output::{moment, note, table};
+use super::terminal::admin::AdminArgs;
+use super::terminal::output::{note, table, utc_time};
 use super::{CliResult, shards};
 
 /// Manage buckets, their permissions, versions and shards.
@@ -48,7 +48,7 @@ pub(super) enum Bucket {
 #[command(after_help = "Example:\n  trellis bucket list --data /var/lib/trellis --json")]
 pub(super) struct List {
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 /// Show the permissions, usage and settings of a bucket, and its shards if it has been split.
@@ -58,7 +58,7 @@ pub(super) struct Show {
     /// The name of the bucket.
     name: String,
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 /// Grant an access key, or everyone, access to a bucket.
@@ -74,14 +74,14 @@ pub(super) struct Allow {
     /// The bucket.
     name: String,
     #[command(flatten)]
-    who: Who,
+    grantee: Grantee,
     #[command(flatten)]
-    what: What,
+    permissions: Permissions,
     /// Remove the bucket's public access block first. Public policies, ACLs and the website then take effect again.
     #[arg(long, conflicts_with_all = ["key", "write", "owner"])]
     unblock_public_access: bool,
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 /// Revoke access to a bucket from an access key, or from everyone.
@@ -98,7 +98,7 @@ pub(super) struct Deny {
     /// The bucket.
     name: String,
     #[command(flatten)]
-    who: Who,
+    grantee: Grantee,
     /// Revoke only the permission to write and delete.
     #[arg(long)]
     write: bool,
@@ -107,12 +107,12 @@ pub(super) struct Deny {
     #[arg(long, conflicts_with_all = ["key", "write"])]
     block_public_access: bool,
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
-struct Who {
+struct Grantee {
     /// The ID or name of the access key.
     #[arg(long)]
     key: Option<String>,
@@ -123,7 +123,7 @@ struct Who {
 
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
-struct What {
+struct Permissions {
     /// Allow reading and listing objects.
     #[arg(long)]
     read: bool,
@@ -150,7 +150,7 @@ pub(super) struct Alias {
     #[arg(long)]
     remove: bool,
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 impl Bucket {
@@ -177,14 +177,14 @@ impl Bucket {
 
 impl List {
     fn run(self) -> CliResult {
-        let asking = self.asking;
-        asking.ask(async |mut node| {
+        let admin = self.admin;
+        admin.with_node(async |mut node| {
             let buckets: Vec<BucketSummary> = node.get("/v1/buckets").await?;
-            asking.print(&buckets, |buckets| match buckets.as_slice() {
+            admin.print(&buckets, |buckets| match buckets.as_slice() {
                 [] => "There are no buckets.".to_owned(),
                 buckets => {
                     let row = |bucket: &BucketSummary| {
-                        let created = moment(bucket.created_ms);
+                        let created = utc_time(bucket.created_ms);
                         let names = [std::slice::from_ref(&bucket.name), &bucket.aliases]
                             .concat()
                             .join(", ");
@@ -201,18 +201,18 @@ impl List {
 
 impl Show {
     fn run(self) -> CliResult {
-        let Show { name, asking } = self;
-        asking.ask(async |mut node| {
+        let Show { name, admin } = self;
+        admin.with_node(async |mut node| {
             let path = format!("/v1/buckets/{}", path_part(&name)?);
             let bucket: BucketReport = node.get(&path).await?;
             warn_about_policy(&name, &bucket.policy_warnings);
             // A node of an earlier version has no route for shards, and reports no bucket as sharded.
             if !bucket.is_sharded {
-                return asking.print(&bucket, details);
+                return admin.print(&bucket, details);
             }
             let sharding = node.get(&format!("{path}/shards")).await?;
             let nodes: Vec<NodeStatus> = node.get("/v1/nodes").await?;
-            asking.print(&ShardedBucket { bucket, sharding }, |shown| {
+            admin.print(&ShardedBucket { bucket, sharding }, |shown| {
                 let shards = shards::report(&shown.sharding, &Names::of(&nodes));
                 format!("{}\n\n{shards}", details(&shown.bucket))
             })
@@ -259,7 +259,7 @@ fn details(bucket: &BucketReport) -> String {
     let lines = [
         ("bucket", summary.name.clone()),
         ("owner", owner(summary).to_owned()),
-        ("created", moment(summary.created_ms)),
+        ("created", utc_time(summary.created_ms)),
         ("aliases", summary.aliases.join(", ")),
         ("others", others(summary)),
         ("public", public(summary)),
@@ -304,13 +304,13 @@ fn public(bucket: &BucketSummary) -> String {
 
 impl Allow {
     fn run(self) -> CliResult {
-        let change = match self.what {
-            What { owner: true, .. } => RightChange::Own,
-            What { write: true, .. } => RightChange::AllowWrite,
-            What { .. } => RightChange::AllowRead,
+        let change = match self.permissions {
+            Permissions { owner: true, .. } => RightChange::Own,
+            Permissions { write: true, .. } => RightChange::AllowWrite,
+            Permissions { .. } => RightChange::AllowRead,
         };
         let block = self.unblock_public_access.then_some(Block::Off);
-        change_right(&self.asking, &self.name, self.who, change, block)
+        change_right(&self.admin, &self.name, self.grantee, change, block)
     }
 }
 
@@ -321,7 +321,7 @@ impl Deny {
             false => RightChange::DenyAll,
         };
         let block = self.block_public_access.then_some(Block::On);
-        change_right(&self.asking, &self.name, self.who, change, block)
+        change_right(&self.admin, &self.name, self.grantee, change, block)
     }
 }
 
@@ -332,9 +332,15 @@ enum Block {
     Off,
 }
 
-fn change_right(asking: &Asking, name: &str, who: Who, change: RightChange, block: Option<Block>) -> CliResult {
-    let key = who.key.unwrap_or_else(|| EVERYONE.to_owned());
-    asking.ask(async |mut node| {
+fn change_right(
+    admin: &AdminArgs,
+    name: &str,
+    grantee: Grantee,
+    change: RightChange,
+    block: Option<Block>,
+) -> CliResult {
+    let key = grantee.key.unwrap_or_else(|| EVERYONE.to_owned());
+    admin.with_node(async |mut node| {
         let block_path = format!("/v1/buckets/{}/public-access-block", path_part(name)?);
         let _: Option<BucketSummary> = match block {
             Some(Block::On) => node.post(&block_path, &()).await?,
@@ -343,8 +349,8 @@ fn change_right(asking: &Asking, name: &str, who: Who, change: RightChange, bloc
         };
         let path = format!("/v1/buckets/{}/rights", path_part(name)?);
         let bucket: BucketSummary = node.post(&path, &NewRight { key, change }).await?;
-        asking.print(&bucket, |bucket| match others(bucket) {
-            nobody if nobody.is_empty() => format!(
+        admin.print(&bucket, |bucket| match others(bucket) {
+            none if none.is_empty() => format!(
                 "{} belongs to {}; no other key has a permission",
                 bucket.name,
                 owner(bucket)
@@ -354,7 +360,7 @@ fn change_right(asking: &Asking, name: &str, who: Who, change: RightChange, bloc
     })
 }
 
-/// A key's name, or the key itself if it has none.
+/// The name of an access key, or its ID if it has no name.
 fn shown<'a>(key: &'a str, name: &'a str) -> &'a str {
     match name {
         "" => key,
@@ -366,14 +372,14 @@ fn owner(bucket: &BucketSummary) -> &str {
     shown(&bucket.owner, &bucket.owner_name)
 }
 
-/// What others than the owner may do.
+/// Describes the permissions of everyone except the owner.
 fn others(bucket: &BucketSummary) -> String {
-    let may = |right: &RightSummary| match right.writes {
+    let describe = |right: &RightSummary| match right.writes {
         true => format!("{} writes", shown(&right.key, &right.name)),
         false => format!("{} reads", shown(&right.key, &right.name)),
     };
-    let everybody = bucket.is_public.then(|| "everyone (public)".to_owned());
-    let all: Vec<String> = everybody.into_iter().chain(bucket.rights.iter().map(may)).collect();
+    let everyone = bucket.is_public.then(|| "everyone (public)".to_owned());
+    let all: Vec<String> = everyone.into_iter().chain(bucket.rights.iter().map(describe)).collect();
     all.join(", ")
 }
 
@@ -383,21 +389,21 @@ impl Alias {
             name,
             alias,
             remove,
-            asking,
+            admin,
         } = self;
-        asking.ask(async |mut node| {
+        admin.with_node(async |mut node| {
             let path = format!("/v1/buckets/{}/aliases", path_part(&name)?);
             if remove {
                 node.delete(&format!("{path}/{}", path_part(&alias)?)).await?;
-                return asking.print(&json!({ "removed": alias }), |_| format!("removed alias {alias}"));
+                return admin.print(&json!({ "removed": alias }), |_| format!("removed alias {alias}"));
             }
             let alias: NewAlias = node.post(&path, &NewAlias { alias }).await?;
-            asking.print(&alias, |new| format!("added alias {} to bucket {name}", new.alias))
+            admin.print(&alias, |new| format!("added alias {} to bucket {name}", new.alias))
         })
     }
 }
 
-/// Nothing with a slash or a space can be the name of a bucket.
+/// Checks that a bucket name can be used in a URL path without encoding, as every valid name can.
 pub(super) fn path_part(name: &str) -> Result<&str, BadName> {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
     if !name.is_empty() && name.bytes().all(is_plain) {
@@ -407,7 +413,7 @@ pub(super) fn path_part(name: &str) -> Result<&str, BadName> {
     }
 }
 
-/// A name that nothing can have.
+/// A string that cannot be a bucket name.
 #[derive(Debug, thiserror::Error)]
 #[error("{0:?} is not a valid bucket name; use only letters, digits, dots and hyphens")]
 pub(super) struct BadName(String);

@@ -7,7 +7,7 @@ use trellis_s3api::settings::quota::Quota as Limits;
 
 use super::path_part;
 use crate::cli::CliResult;
-use crate::cli::terminal::asking::Asking;
+use crate::cli::terminal::admin::AdminArgs;
 
 /// Show or set the quota of a bucket. Parts of open multipart uploads count against it.
 ///
@@ -33,10 +33,10 @@ pub(in crate::cli) struct Quota {
     #[arg(long, value_name = "COUNT", value_parser = objects)]
     objects: Option<Limit>,
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
-/// A limit, or that there is none.
+/// A limit on the command line. `None` means unlimited.
 #[derive(Debug, Clone, Copy)]
 struct Limit(Option<u64>);
 
@@ -67,34 +67,34 @@ impl Quota {
             none,
             bytes,
             objects,
-            asking,
+            admin,
         } = self;
-        asking.ask(async |mut node| {
+        admin.with_node(async |mut node| {
             let path = format!("/v1/buckets/{}", path_part(&name)?);
             let mut bucket: BucketSummary = node.get(&path).await?;
             let mut quota = bucket.quota;
             if none.is_some() {
                 quota = Limits::default();
             }
-            if let Some(Limit(most)) = bytes {
-                quota.bytes = most;
+            if let Some(Limit(max)) = bytes {
+                quota.bytes = max;
             }
-            if let Some(Limit(most)) = objects {
-                quota.objects = most;
+            if let Some(Limit(max)) = objects {
+                quota.objects = max;
             }
             if none.is_some() || bytes.is_some() || objects.is_some() {
                 bucket = node.post(&format!("{path}/quota"), &quota).await?;
             }
-            asking.print(&bucket, |bucket| {
+            admin.print(&bucket, |bucket| {
                 format!("quota of {}: {}", bucket.name, shown(&bucket.quota))
             })
         })
     }
 }
 
-/// What a quota allows.
+/// Formats a quota.
 pub(in crate::cli) fn shown(quota: &Limits) -> String {
-    let objects = quota.objects.map(|most| format!("{most} objects"));
+    let objects = quota.objects.map(|max| format!("{max} objects"));
     let bytes = quota.bytes.map(written);
     match (objects, bytes) {
         (None, None) => "unlimited".to_owned(),

@@ -9,9 +9,9 @@ use trellis_store::{MoveStage, ShardMove, ShardReport};
 
 use super::path_part;
 use crate::cli::names::Names;
-use crate::cli::terminal::asking::Asking;
+use crate::cli::terminal::admin::AdminArgs;
 use crate::cli::terminal::output::note;
-use crate::cli::terminal::progress::{HowFar, POLL, Progress};
+use crate::cli::terminal::progress::{POLL, Progress, Step};
 use crate::cli::{CliResult, shards};
 
 /// To find the middle of a shard, a replica reads all of the shard's metadata.
@@ -60,10 +60,10 @@ struct MoveOptions {
     #[arg(long)]
     no_wait: bool,
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
-/// What has become of a move.
+/// The state of a move that this command started.
 #[derive(Debug, PartialEq, Eq)]
 enum Outcome<'a> {
     InProgress(&'a ShardMove),
@@ -85,10 +85,10 @@ impl Merge {
 
 impl MoveOptions {
     fn run(&self, bucket: &str, action: &str, request: &impl Serialize) -> CliResult {
-        let asking = &self.asking;
+        let admin = &self.admin;
         let path = format!("/v1/buckets/{}/shards", path_part(bucket)?);
         let show = format!("`trellis bucket show {bucket}`");
-        asking.ask(async |mut node| {
+        admin.with_node(async |mut node| {
             let nodes: Vec<NodeStatus> = node.get("/v1/nodes").await?;
             let names = Names::of(&nodes);
             let report: ShardReport = match node.post_within(START_TIMEOUT, &format!("{path}/{action}"), request).await {
@@ -103,7 +103,7 @@ impl MoveOptions {
             let started = report.moving.as_ref().ok_or("the node did not report the move that it started")?;
             let moving = format!("moving {}", shards::route(started, &names));
             if self.no_wait {
-                return asking.print(&report, |_| format!("{moving}; {show} shows the progress"));
+                return admin.print(&report, |_| format!("{moving}; {show} shows the progress"));
             }
             note(moving);
             let finished = wait(&mut node, &path, started).await.map_err(|error| {
@@ -116,7 +116,7 @@ impl MoveOptions {
                 "the split was abandoned, because the new shard's nodes are full or unreachable. The keys stay in their \
                  shard; run `trellis status` to find the cause, then retry",
             )?;
-            asking.print(&finished, |report| {
+            admin.print(&finished, |report| {
                 format!("finished the {action} in bucket {bucket}\n\n{}", shards::report(report, &names))
             })
         })
@@ -155,11 +155,11 @@ fn outcome<'a>(started: &ShardMove, report: &'a ShardReport) -> Outcome<'a> {
 fn show_progress(progress: &mut Progress, moving: &ShardMove) {
     let estimated_mib = moving.estimated_bytes >> 20;
     match moving.copied_bytes {
-        Some(copied) if moving.stage == MoveStage::Copying && estimated_mib > 0 => progress.show(&HowFar {
+        Some(copied) if moving.stage == MoveStage::Copying && estimated_mib > 0 => progress.show(&Step {
             done: copied >> 20,
             of: estimated_mib,
             what: "MiB (estimated)",
-            ..HowFar::default()
+            ..Step::default()
         }),
         Some(_) | None => progress.show_text(&shards::progress(moving)),
     }

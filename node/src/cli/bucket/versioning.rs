@@ -7,7 +7,7 @@ use trellis_admin::{
 
 use super::{path_part, warn_about_policy};
 use crate::cli::CliResult;
-use crate::cli::terminal::asking::Asking;
+use crate::cli::terminal::admin::AdminArgs;
 use crate::cli::terminal::confirm::confirmed;
 use crate::cli::terminal::output::{counted, note};
 
@@ -28,7 +28,7 @@ pub(in crate::cli) struct Versioning {
     /// The change to make.
     action: Option<Action>,
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -73,13 +73,13 @@ pub(in crate::cli) struct Lock {
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 impl Versioning {
     pub(super) fn run(self) -> CliResult {
-        let Versioning { name, action, asking } = self;
-        asking.ask(async |mut node| {
+        let Versioning { name, action, admin } = self;
+        admin.with_node(async |mut node| {
             let name = path_part(&name)?;
             let report: VersioningReport = match action {
                 None => node.get(&format!("/v1/buckets/{name}")).await?,
@@ -87,7 +87,7 @@ impl Versioning {
                 Some(Action::Suspend) => set_versioning(&mut node, name, VersioningStatus::Suspended).await?,
             };
             warn_about_policy(name, &report.policy_warnings);
-            asking.print(&report, |report| match report.state.versioning {
+            admin.print(&report, |report| match report.state.versioning {
                 Some(status) => format!("versioning of {name}: {status}"),
                 None => format!("versioning of {name}: never enabled"),
             })
@@ -97,7 +97,7 @@ impl Versioning {
 
 impl Lock {
     pub(super) fn run(self) -> CliResult {
-        self.asking.ask(async |mut node| {
+        self.admin.with_node(async |mut node| {
             let name = path_part(&self.name)?;
             let mut report: VersioningReport = node.get(&format!("/v1/buckets/{name}")).await?;
             if let Some(wanted) = self.wanted(report.state.object_lock) {
@@ -106,7 +106,7 @@ impl Lock {
                 report = set_lock(&mut node, name, wanted).await?;
             }
             warn_about_policy(name, &report.policy_warnings);
-            self.asking.print(&report, |report| match report.state.object_lock {
+            self.admin.print(&report, |report| match report.state.object_lock {
                 Some(lock) => format!("Object Lock of {name}: enabled, {}", retention(lock)),
                 None => format!("Object Lock of {name}: not enabled"),
             })

@@ -12,8 +12,8 @@ use trellis_s3api::bucket::Rate;
 use trellis_store::KeySummary;
 
 use crate::cli::CliResult;
-use crate::cli::terminal::asking::{Asking, seconds};
-use crate::cli::terminal::output::{moment, note, table};
+use crate::cli::terminal::admin::{AdminArgs, seconds};
+use crate::cli::terminal::output::{note, table, utc_time};
 
 /// Manage access keys.
 #[derive(Debug, Subcommand)]
@@ -50,7 +50,7 @@ pub(crate) struct Create {
     #[arg(long)]
     operator: bool,
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 /// Import an access key from another S3 service, so that clients can keep their credentials.
@@ -72,7 +72,7 @@ pub(crate) struct Import {
     #[arg(long)]
     no_buckets: bool,
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 /// List all access keys, without their secrets.
@@ -82,7 +82,7 @@ pub(crate) struct Import {
 #[command(after_help = "Example:\n  trellis key list --data /var/lib/trellis")]
 pub(crate) struct List {
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 /// Allow an access key to create buckets, or make it an operator.
@@ -93,7 +93,7 @@ Examples:
   trellis key allow anna --operator                  full access to the console and the admin API")]
 pub(crate) struct Allow {
     #[command(flatten)]
-    right: Right,
+    right: PermissionChange,
 }
 
 /// Revoke the permission to create buckets, or the operator role. The key keeps its buckets.
@@ -101,22 +101,22 @@ pub(crate) struct Allow {
 #[command(after_help = "Example:\n  trellis key deny anna --create-buckets --operator")]
 pub(crate) struct Deny {
     #[command(flatten)]
-    right: Right,
+    right: PermissionChange,
 }
 
 #[derive(Debug, Args)]
-struct Right {
+struct PermissionChange {
     /// The ID or name of the key, as shown by `trellis key list`.
     id: String,
     #[command(flatten)]
-    rights: Rights,
+    rights: Permissions,
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
-struct Rights {
+struct Permissions {
     /// The permission to create buckets.
     #[arg(long)]
     create_buckets: bool,
@@ -135,7 +135,7 @@ pub(crate) struct Rotate {
     /// The ID or name of the key, as shown by `trellis key list`.
     id: String,
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 /// Set when an access key expires. An expired key is rejected, but keeps its buckets and can be extended.
@@ -149,14 +149,14 @@ pub(crate) struct Expire {
     /// The ID or name of the key, as shown by `trellis key list`.
     id: String,
     #[command(flatten)]
-    when: When,
+    expiry: Expiry,
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
-struct When {
+struct Expiry {
     /// Expire after this time, such as `90m`, `12h` or `30d`.
     #[arg(long = "in", value_name = "TIME", value_parser = seconds)]
     after: Option<u64>,
@@ -181,7 +181,7 @@ pub(in crate::cli) struct Limit {
     #[command(flatten)]
     rate: NewRate,
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 #[derive(Debug, Args)]
@@ -223,7 +223,7 @@ pub(crate) struct Detach {
     /// The ID or name of the key, as shown by `trellis key list`.
     id: String,
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 /// Delete an access key that owns no buckets.
@@ -233,7 +233,7 @@ pub(crate) struct Delete {
     /// The ID or name of the key, as shown by `trellis key list`.
     id: String,
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 impl Key {
@@ -259,16 +259,16 @@ impl Create {
             name,
             no_buckets,
             operator,
-            asking,
+            admin,
         } = self;
         let new = NewKeyName {
             name,
             creates_buckets: !no_buckets,
             operator,
         };
-        asking.ask(async |mut node| {
+        admin.with_node(async |mut node| {
             let key: KeySecret = node.post("/v1/keys", &new).await?;
-            show(&asking, &key)
+            show(&admin, &key)
         })
     }
 }
@@ -279,7 +279,7 @@ impl Import {
             id,
             name,
             no_buckets,
-            asking,
+            admin,
         } = self;
         if stdin().is_terminal() {
             note("Secret access key:");
@@ -295,28 +295,28 @@ impl Import {
                 operator: false,
             },
         };
-        asking.ask(async |mut node| {
+        admin.with_node(async |mut node| {
             let id: String = node.post("/v1/keys/import", &new).await?;
-            asking.print(&json!({ "imported": id }), |_| format!("imported access key {id}"))
+            admin.print(&json!({ "imported": id }), |_| format!("imported access key {id}"))
         })
     }
 }
 
 impl List {
     fn run(self) -> CliResult {
-        let asking = self.asking;
-        asking.ask(async |mut node| {
+        let admin = self.admin;
+        admin.with_node(async |mut node| {
             let keys: Vec<KeySummary> = node.get("/v1/keys").await?;
-            asking.print(&keys, |keys| match keys.as_slice() {
+            admin.print(&keys, |keys| match keys.as_slice() {
                 [] => "There are no access keys. Create one with `trellis key create NAME`.".to_owned(),
                 keys => {
-                    let yes = |so: bool| if so { "yes" } else { "no" }.to_owned();
+                    let yes = |flag: bool| if flag { "yes" } else { "no" }.to_owned();
                     let row = |key: &KeySummary| {
                         let ends = match key.suspended {
                             true => "suspended".to_owned(),
-                            false => key.ends_ms.map_or_else(|| "never".to_owned(), moment),
+                            false => key.ends_ms.map_or_else(|| "never".to_owned(), utc_time),
                         };
-                        let created = moment(key.created_ms);
+                        let created = utc_time(key.created_ms);
                         [
                             key.id.clone(),
                             created,
@@ -328,7 +328,7 @@ impl List {
                             key.qualified_name.as_ref().unwrap_or(&key.name).clone(),
                         ]
                     };
-                    let heads = [
+                    let header = [
                         "ACCESS KEY",
                         "CREATED",
                         "EXPIRES",
@@ -338,24 +338,24 @@ impl List {
                         "PARENT",
                         "NAME",
                     ];
-                    table(heads, keys.iter().map(row))
+                    table(header, keys.iter().map(row))
                 }
             })
         })
     }
 }
 
-impl Right {
+impl PermissionChange {
     fn set(self, allowed: bool) -> CliResult {
-        let Right { id, rights, asking } = self;
+        let PermissionChange { id, rights, admin } = self;
         let new = NewKeyRights {
             creates_buckets: rights.create_buckets.then_some(allowed),
             operator: rights.operator.then_some(allowed),
         };
-        asking.ask(async |mut node| {
-            let path = format!("/v1/keys/{}/rights", coded(&id));
+        admin.with_node(async |mut node| {
+            let path = format!("/v1/keys/{}/rights", url_encode(&id));
             let key: KeySummary = node.post(&path, &new).await?;
-            asking.print(&key, |key| {
+            admin.print(&key, |key| {
                 let creates = match key.creates_buckets {
                     true => "may create buckets",
                     false => "may not create buckets",
@@ -364,9 +364,9 @@ impl Right {
                     true => "is an operator",
                     false => "is not an operator",
                 };
-                let said = [new.creates_buckets.map(|_| creates), new.operator.map(|_| operates)];
-                let said: Vec<&str> = said.into_iter().flatten().collect();
-                format!("{} {}", key.id, said.join(", and "))
+                let parts = [new.creates_buckets.map(|_| creates), new.operator.map(|_| operates)];
+                let parts: Vec<&str> = parts.into_iter().flatten().collect();
+                format!("{} {}", key.id, parts.join(", and "))
             })
         })
     }
@@ -374,11 +374,11 @@ impl Right {
 
 impl Rotate {
     fn run(self) -> CliResult {
-        let Rotate { id, asking } = self;
-        asking.ask(async |mut node| {
+        let Rotate { id, admin } = self;
+        admin.with_node(async |mut node| {
             let keys: Vec<KeySummary> = node.get("/v1/keys").await?;
-            let key: KeySecret = node.post(&format!("/v1/keys/{}/secret", coded(&id)), &()).await?;
-            show(&asking, &key)?;
+            let key: KeySecret = node.post(&format!("/v1/keys/{}/secret", url_encode(&id)), &()).await?;
+            show(&admin, &key)?;
             let created = keys.iter().filter(|other| other.created_by.as_ref() == Some(&key.id));
             let created: Vec<&str> = created.map(|other| other.id.as_str()).collect();
             if !created.is_empty() {
@@ -394,22 +394,22 @@ impl Rotate {
 
 impl Detach {
     fn run(self) -> CliResult {
-        let Detach { id, asking } = self;
-        asking.ask(async |mut node| {
-            let key: KeySummary = node.post(&format!("/v1/keys/{}/detach", coded(&id)), &()).await?;
-            asking.print(&key, |key| format!("{} is an independent key", key.id))
+        let Detach { id, admin } = self;
+        admin.with_node(async |mut node| {
+            let key: KeySummary = node.post(&format!("/v1/keys/{}/detach", url_encode(&id)), &()).await?;
+            admin.print(&key, |key| format!("{} is an independent key", key.id))
         })
     }
 }
 
 impl Expire {
     fn run(self) -> CliResult {
-        let Expire { id, when, asking } = self;
-        asking.ask(async |mut node| {
-            let path = format!("/v1/keys/{}/end", coded(&id));
-            let key: KeySummary = node.post(&path, &NewKeyEnd { after_s: when.after }).await?;
-            asking.print(&key, |key| match key.ends_ms {
-                Some(ends_ms) => format!("{} expires on {}", key.id, moment(ends_ms)),
+        let Expire { id, expiry, admin } = self;
+        admin.with_node(async |mut node| {
+            let path = format!("/v1/keys/{}/end", url_encode(&id));
+            let key: KeySummary = node.post(&path, &NewKeyEnd { after_s: expiry.after }).await?;
+            admin.print(&key, |key| match key.ends_ms {
+                Some(ends_ms) => format!("{} expires on {}", key.id, utc_time(ends_ms)),
                 None if key.parent.is_some() => format!("{} expires when its parent does", key.id),
                 None => format!("{} does not expire", key.id),
             })
@@ -419,19 +419,19 @@ impl Expire {
 
 impl Limit {
     fn run(self) -> CliResult {
-        let Limit { id, rate, asking } = self;
+        let Limit { id, rate, admin } = self;
         let NewRate { requests, bytes, .. } = rate;
-        asking.ask(async |mut node| {
-            let path = format!("/v1/keys/{}/rate", coded(&id));
+        admin.with_node(async |mut node| {
+            let path = format!("/v1/keys/{}/rate", url_encode(&id));
             let key: KeySummary = node.post(&path, &Rate { requests, bytes }).await?;
-            asking.print(&key, |key| {
+            admin.print(&key, |key| {
                 format!("rate limit of {} on each node: {}", key.id, limits(&key.rate))
             })
         })
     }
 }
 
-/// What a key may ask for.
+/// Formats the rate limits of a key.
 fn limits(rate: &Rate) -> String {
     let requests = rate.requests.map(|requests| match requests {
         0 => "unlimited requests".to_owned(),
@@ -450,16 +450,16 @@ fn limits(rate: &Rate) -> String {
 
 impl Delete {
     fn run(self) -> CliResult {
-        let Delete { id, asking } = self;
-        asking.ask(async |mut node| {
-            node.delete(&format!("/v1/keys/{}", coded(&id))).await?;
-            asking.print(&json!({ "deleted": id }), |_| format!("deleted access key {id}"))
+        let Delete { id, admin } = self;
+        admin.with_node(async |mut node| {
+            node.delete(&format!("/v1/keys/{}", url_encode(&id))).await?;
+            admin.print(&json!({ "deleted": id }), |_| format!("deleted access key {id}"))
         })
     }
 }
 
-fn show(asking: &Asking, key: &KeySecret) -> CliResult {
-    asking.print(key, |key| {
+fn show(admin: &AdminArgs, key: &KeySecret) -> CliResult {
+    admin.print(key, |key| {
         format!(
             "access key  {}\nsecret      {}\n\nSave the secret now: it is not shown again.",
             key.id, key.secret
@@ -467,8 +467,8 @@ fn show(asking: &Asking, key: &KeySecret) -> CliResult {
     })
 }
 
-/// A key or its name as a part of a path.
-pub(crate) fn coded(id: &str) -> impl fmt::Display {
-    const CODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
-    utf8_percent_encode(id, CODED)
+/// Percent-encodes an ID or a name for use in a URL path.
+pub(crate) fn url_encode(id: &str) -> impl fmt::Display {
+    const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
+    utf8_percent_encode(id, ENCODED)
 }

@@ -7,10 +7,10 @@ use serde_json::json;
 use trellis_admin::NewSecret;
 use trellis_store::SecretSummary;
 
-use super::key::coded;
+use super::key::url_encode;
 use crate::cli::CliResult;
-use crate::cli::terminal::asking::Asking;
-use crate::cli::terminal::output::{moment, note, table};
+use crate::cli::terminal::admin::AdminArgs;
+use crate::cli::terminal::output::{note, table, utc_time};
 
 /// Manage the keys for server-side encryption: the default key (SSE-S3) and named keys (SSE-KMS).
 #[derive(Debug, Subcommand)]
@@ -31,7 +31,7 @@ pub(crate) struct Create {
     /// Name of the key: up to 64 letters, digits, dots, hyphens and underscores.
     name: String,
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 /// List the encryption keys.
@@ -39,7 +39,7 @@ pub(crate) struct Create {
 #[command(after_help = "Example:\n  trellis encryption-key list --data /var/lib/trellis")]
 pub(crate) struct List {
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 /// Create a new version of an encryption key for new objects. Existing objects stay readable and are not re-encrypted.
@@ -52,7 +52,7 @@ pub(crate) struct Rotate {
     /// Name of the key, as shown by `trellis encryption-key list`.
     name: String,
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 /// Delete an encryption key. The cluster can no longer read the objects that are encrypted with it.
@@ -74,7 +74,7 @@ pub(crate) struct Delete {
     #[arg(long, required = true)]
     yes_lose_data: bool,
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 impl Secret {
@@ -90,26 +90,28 @@ impl Secret {
 
 impl Create {
     fn run(self) -> CliResult {
-        let Create { name, asking } = self;
+        let Create { name, admin } = self;
         let new = NewSecret { name };
-        asking.ask(async |mut node| {
+        admin.with_node(async |mut node| {
             let created: SecretSummary = node.post("/v1/secrets", &new).await?;
-            asking.print(&created, |created| format!("created encryption key {}", created.name))
+            admin.print(&created, |created| format!("created encryption key {}", created.name))
         })
     }
 }
 
 impl List {
     fn run(self) -> CliResult {
-        let asking = self.asking;
-        asking.ask(async |mut node| {
+        let admin = self.admin;
+        admin.with_node(async |mut node| {
             let secrets: Vec<SecretSummary> = node.get("/v1/secrets").await?;
-            asking.print(&secrets, |secrets| {
+            admin.print(&secrets, |secrets| {
                 let row = |secret: &SecretSummary| {
-                    let created = secret.created_ms.map_or_else(|| "with the cluster".to_owned(), moment);
+                    let created = secret
+                        .created_ms
+                        .map_or_else(|| "with the cluster".to_owned(), utc_time);
                     let rotated = match secret.is_being_deleted {
                         true => "being deleted".to_owned(),
-                        false => secret.rotated_ms.map_or_else(|| "never".to_owned(), moment),
+                        false => secret.rotated_ms.map_or_else(|| "never".to_owned(), utc_time),
                     };
                     [secret.name.clone(), secret.version.to_string(), created, rotated]
                 };
@@ -121,11 +123,11 @@ impl List {
 
 impl Rotate {
     fn run(self) -> CliResult {
-        let Rotate { name, asking } = self;
-        asking.ask(async |mut node| {
-            let path = format!("/v1/secrets/{}/rotate", coded(&name));
+        let Rotate { name, admin } = self;
+        admin.with_node(async |mut node| {
+            let path = format!("/v1/secrets/{}/rotate", url_encode(&name));
             let rotated: SecretSummary = node.post(&path, &()).await?;
-            asking.print(&rotated, |rotated| {
+            admin.print(&rotated, |rotated| {
                 format!(
                     "new objects use version {} of encryption key {}",
                     rotated.version, rotated.name
@@ -140,12 +142,12 @@ const DELETE_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
 
 impl Delete {
     fn run(self) -> CliResult {
-        let Delete { name, asking, .. } = self;
-        asking.ask(async |mut node| {
+        let Delete { name, admin, .. } = self;
+        admin.with_node(async |mut node| {
             note("checking for locked versions and stopping writes that use the key; this takes at least 10 seconds");
-            node.delete_within(DELETE_TIMEOUT, &format!("/v1/secrets/{}", coded(&name)))
+            node.delete_within(DELETE_TIMEOUT, &format!("/v1/secrets/{}", url_encode(&name)))
                 .await?;
-            asking.print(&json!({ "deleted": name }), |_| {
+            admin.print(&json!({ "deleted": name }), |_| {
                 format!("deleted encryption key {name}")
             })
         })

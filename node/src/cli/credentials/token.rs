@@ -5,8 +5,8 @@ use serde_json::json;
 use trellis_admin::{NewToken, Scope, TokenSecret, TokenSummary};
 
 use crate::cli::CliResult;
-use crate::cli::terminal::asking::Asking;
-use crate::cli::terminal::output::{moment, table};
+use crate::cli::terminal::admin::AdminArgs;
+use crate::cli::terminal::output::{table, utc_time};
 
 /// Manage bearer tokens for the admin API.
 #[derive(Debug, Subcommand)]
@@ -32,7 +32,7 @@ pub(crate) struct Create {
     #[arg(long, value_name = "N", default_value = "30", value_parser = clap::value_parser!(u16).range(1..=3650))]
     days: u16,
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 /// List all tokens, including expired ones.
@@ -40,7 +40,7 @@ pub(crate) struct Create {
 #[command(after_help = "Example:\n  trellis token list")]
 pub(crate) struct List {
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 /// Delete a token. All nodes reject it immediately.
@@ -50,7 +50,7 @@ pub(crate) struct Delete {
     /// The name of the token.
     name: String,
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 impl Token {
@@ -70,15 +70,15 @@ impl Create {
             scope: self.scope,
             valid_s: u64::from(self.days) * 86_400,
         };
-        let asking = self.asking;
-        asking.ask(async |mut node| {
-            let made: TokenSecret = node.post("/v1/tokens", &new).await?;
-            asking.print(&made, |made| {
+        let admin = self.admin;
+        admin.with_node(async |mut node| {
+            let token: TokenSecret = node.post("/v1/tokens", &new).await?;
+            admin.print(&token, |token| {
                 format!(
                     "{}\n\nSave the token now: it is not shown again. It expires on {}. Send it in this header:\n\
                      Authorization: Bearer TOKEN",
-                    made.token,
-                    moment(made.ends_ms)
+                    token.token,
+                    utc_time(token.ends_ms)
                 )
             })
         })
@@ -87,16 +87,16 @@ impl Create {
 
 impl List {
     fn run(self) -> CliResult {
-        let asking = self.asking;
-        asking.ask(async |mut node| {
+        let admin = self.admin;
+        admin.with_node(async |mut node| {
             let tokens: Vec<TokenSummary> = node.get("/v1/tokens").await?;
-            asking.print(&tokens, |tokens| match tokens.as_slice() {
+            admin.print(&tokens, |tokens| match tokens.as_slice() {
                 [] => "There are no tokens. Create one with `trellis token create NAME --scope read`.".to_owned(),
                 tokens => {
                     let row = |token: &TokenSummary| {
                         let scope = clap::ValueEnum::to_possible_value(&token.scope);
                         let scope = scope.map(|scope| scope.get_name().to_owned()).unwrap_or_default();
-                        let (created, ends) = (moment(token.created_ms), moment(token.ends_ms));
+                        let (created, ends) = (utc_time(token.created_ms), utc_time(token.ends_ms));
                         [token.name.clone(), scope, created, ends]
                     };
                     table(["TOKEN", "SCOPE", "CREATED", "EXPIRES"], tokens.iter().map(row))
@@ -108,10 +108,10 @@ impl List {
 
 impl Delete {
     fn run(self) -> CliResult {
-        let Delete { name, asking } = self;
-        asking.ask(async |mut node| {
+        let Delete { name, admin } = self;
+        admin.with_node(async |mut node| {
             node.delete(&format!("/v1/tokens/{name}")).await?;
-            asking.print(&json!({ "deleted": name }), |_| format!("deleted token {name}"))
+            admin.print(&json!({ "deleted": name }), |_| format!("deleted token {name}"))
         })
     }
 }

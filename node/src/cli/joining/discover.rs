@@ -18,7 +18,7 @@ use trellis_link::ClusterSecret;
 use super::with_port;
 use crate::cli::CliResult;
 use crate::cli::running::{LogOptions, Signals, runtime};
-use crate::cli::terminal::output::say;
+use crate::cli::terminal::output::print_line;
 use crate::node::listen;
 
 type Failure = Box<dyn Error + Send + Sync>;
@@ -79,7 +79,7 @@ impl Discover {
         let layout = runtime()?.block_on(self.initial_layout())?;
         let table = kept_layout::text(&layout);
         let lines: Vec<&str> = table.lines().filter(|line| !line.starts_with('#')).collect();
-        say(lines.join("\n"));
+        print_line(lines.join("\n"));
         Ok(())
     }
 

@@ -1,10 +1,10 @@
 //! `trellis invite`.
 
 use clap::Args;
-use trellis_admin::{NewInvitation, Printed};
+use trellis_admin::{InvitationResponse, NewInvitation};
 
 use crate::cli::CliResult;
-use crate::cli::terminal::asking::Asking;
+use crate::cli::terminal::admin::AdminArgs;
 
 /// Print an invitation with which more machines can join the cluster.
 ///
@@ -22,23 +22,19 @@ pub(in crate::cli) struct Invite {
     #[arg(long, value_name = "N", default_value = "24", value_parser = clap::value_parser!(u32).range(1..=720))]
     hours: u32,
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 impl Invite {
     pub(in crate::cli) fn run(self) -> CliResult {
-        let Invite {
-            machines,
-            hours,
-            asking,
-        } = self;
+        let Invite { machines, hours, admin } = self;
         let new = NewInvitation {
             machines,
             valid_s: u64::from(hours) * 3600,
         };
-        asking.ask(async |mut node| {
-            let printed: Printed = node.post("/v1/invitations", &new).await?;
-            asking.print(&printed, |printed| {
+        admin.with_node(async |mut node| {
+            let printed: InvitationResponse = node.post("/v1/invitations", &new).await?;
+            admin.print(&printed, |printed| {
                 format!("trellis join {} --zone ZONE", printed.invitation)
             })
         })

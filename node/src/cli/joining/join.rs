@@ -7,21 +7,21 @@ use clap::builder::NonEmptyStringValueParser;
 use trellis_admin::{NewNode, Status};
 use trellis_cluster::folder::NodeName;
 use trellis_config::ConfigError;
-use trellis_config::membership::joining::{Asked, Invitation, Told, begin_node_with, node_of};
+use trellis_config::membership::joining::{Invitation, JoinReply, JoinRequest, create_node_with, open_or_create_node};
 use trellis_config::variables::{JOIN, Variables, invalid};
 use trellis_env::Env;
-use trellis_link::joining::ask;
+use trellis_link::joining::send_request;
 
 use super::proposal::{Proposal, is_connected};
-use super::{Machine, options, until, unwell};
+use super::{MachineOptions, not_serving, options, wait_until};
 use crate::cli::CliResult;
 use crate::cli::running::runtime;
-use crate::cli::terminal::asking::exit_with_usage_error;
-use crate::cli::terminal::output::{counted, say, short};
+use crate::cli::terminal::admin::exit_with_usage_error;
+use crate::cli::terminal::output::{counted, print_line, short};
 use crate::start::first_start::FirstStart;
 
 /// How long the inviting node may take to respond.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Join this machine to a cluster and start its node.
 ///
@@ -53,7 +53,7 @@ pub(in crate::cli) struct Join {
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
-    machine: Machine,
+    machine: MachineOptions,
 }
 
 impl Join {
@@ -67,21 +67,21 @@ impl Join {
         } = self;
         let runtime = runtime()?;
         let _entered = runtime.enter();
-        let (env, (place, setup)) = (Env::real(), machine.place()?);
+        let (env, (installation, setup)) = (Env::real(), machine.installation()?);
         let invitation = invitation.map_or_else(|| invitation_from(&setup.variables), Ok)?;
         FirstStart::from_variables(&setup.variables)?.require_owner()?;
         let announced_zone = zone.clone().filter(|_| replace.is_none()).unwrap_or_default();
-        let newcomer = machine.newcomer(&env, &place, announced_zone)?;
-        let secret = place.check_variables(&setup, &newcomer)?;
-        let identity = node_of(&env, &place)?.identity;
-        let asked = Asked {
+        let newcomer = machine.newcomer(&env, &installation, announced_zone)?;
+        let secret = installation.check_variables(&setup, &newcomer)?;
+        let identity = open_or_create_node(&env, &installation)?.identity;
+        let join_request = JoinRequest {
             secret: trellis_s3api::object::hex(&invitation.secret),
             newcomer: newcomer.clone(),
         };
-        let asked = serde_json::to_vec(&asked)?;
-        let answer = runtime.block_on(async {
-            let asking = ask(&identity, invitation.host, &invitation.address, &asked);
-            tokio::time::timeout(ANSWER_TIMEOUT, asking).await
+        let join_request = serde_json::to_vec(&join_request)?;
+        let response = runtime.block_on(async {
+            let request = send_request(&identity, invitation.host, &invitation.address, &join_request);
+            tokio::time::timeout(RESPONSE_TIMEOUT, request).await
         });
         let unreached = |why: String| {
             format!(
@@ -90,25 +90,25 @@ impl Join {
                 invitation.address
             )
         };
-        let answer = answer.map_err(|_| unreached("the request timed out".to_owned()))?;
-        let welcome = match serde_json::from_slice(&answer.map_err(|error| unreached(error.to_string()))?)? {
-            Told::Welcome(welcome) => welcome,
-            Told::Refused(why) => return Err(why.into()),
+        let response = response.map_err(|_| unreached("the request timed out".to_owned()))?;
+        let welcome = match serde_json::from_slice(&response.map_err(|error| unreached(error.to_string()))?)? {
+            JoinReply::Welcome(welcome) => welcome,
+            JoinReply::Refused(why) => return Err(why.into()),
         };
-        begin_node_with(&place, &setup, &welcome, secret.as_ref())?;
-        machine.run(&runtime, &place, async |mut client| {
+        create_node_with(&installation, &setup, &welcome, secret.as_ref())?;
+        machine.run(&runtime, &installation, async |mut client| {
             let host = NewNode {
                 id: welcome.host,
                 address: invitation.address.clone(),
             };
             let _: NewNode = client.post("/v1/nodes", &host).await?;
-            until(&mut client, |status| unconnected(welcome.host, status)).await?;
-            say(format!(
+            wait_until(&mut client, |status| unconnected(welcome.host, status)).await?;
+            print_line(format!(
                 "This machine joined the cluster as node {}.",
                 short(&newcomer.id.to_string())
             ));
             if replace.is_none() && welcome.left > 0 {
-                say(format!(
+                print_line(format!(
                     "{} can join with the same invitation. The last one proposes the layout.",
                     counted(welcome.left.into(), "more machine", "more machines")
                 ));
@@ -119,10 +119,10 @@ impl Join {
                 let is_outdated = status.layout.version < welcome.layout_version;
                 is_outdated.then(|| format!("this node has not received layout {} yet", welcome.layout_version))
             };
-            until(&mut client, outdated).await?;
+            wait_until(&mut client, outdated).await?;
             let proposal = Proposal {
                 yes,
-                options: options(&place.data),
+                options: options(&installation.data),
             };
             if let Some(old) = &replace {
                 let capacity = (machine.capacity, newcomer.capacity_bytes);
@@ -131,13 +131,13 @@ impl Join {
                 let mut newcomers = welcome.newcomers.clone();
                 newcomers.retain(|node| !node.zone.is_empty());
                 let missing = |status: &Status| newcomers.iter().find_map(|node| unconnected(node.id, status));
-                until(&mut client, missing).await.map_err(|why| {
+                wait_until(&mut client, missing).await.map_err(|why| {
                     format!("{why}. Once it is connected, assign roles to the new nodes with `trellis layout assign`")
                 })?;
                 proposal.add(&mut client, &newcomers).await?;
             }
-            until(&mut client, unwell).await?;
-            say(format!("The node serves S3 at {}.", place.endpoint()));
+            wait_until(&mut client, not_serving).await?;
+            print_line(format!("The node serves S3 at {}.", installation.endpoint()));
             Ok(())
         })
     }

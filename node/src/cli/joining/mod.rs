@@ -1,4 +1,4 @@
-//! `trellis up`, `trellis join` and `trellis invite`: a cluster with one command for each machine.
+//! `trellis up`, `join`, `invite` and `discover`, which set up a cluster with one command per machine.
 
 mod discover;
 mod invite;
@@ -17,7 +17,7 @@ use tokio::runtime::Runtime;
 use trellis_admin::{Client, HealthState, Status};
 use trellis_cluster::folder::disk_size;
 use trellis_config::ConfigFile;
-use trellis_config::membership::joining::{Installation, Newcomer, SetupOptions, node_of};
+use trellis_config::membership::joining::{Installation, Newcomer, SetupOptions, open_or_create_node};
 use trellis_config::variables::{DATA_DIR, Variables, invalid};
 use trellis_env::Env;
 use trellis_env::size::parse_bytes;
@@ -25,8 +25,8 @@ use trellis_env::size::parse_bytes;
 use super::CliResult;
 use super::running::reload::Reloads;
 use super::running::{LogOptions, Signals};
-use super::terminal::asking::{CONFIG_OF_ROOT, default_data};
-use super::terminal::output::{quoted, say, say_error};
+use super::terminal::admin::{SYSTEM_CONFIG, default_data};
+use super::terminal::output::{print_error, print_line, quoted};
 use crate::start::server;
 use listeners::ListenOptions;
 
@@ -35,13 +35,13 @@ pub(super) use invite::Invite;
 pub(super) use join::Join;
 pub(super) use up::Up;
 
-/// Where root keeps the files of a node.
-const DATA_OF_ROOT: &str = "/var/lib/trellis";
+/// The default data directory of the root user.
+const SYSTEM_DATA: &str = "/var/lib/trellis";
 const POLL: Duration = Duration::from_millis(200);
 
-/// The machine, as far as its defaults do not fit.
+/// Options that override the defaults for this machine.
 #[derive(Debug, Args)]
-struct Machine {
+struct MachineOptions {
     /// The storage capacity of the node, such as `2TB`. The default is the size of the data directory's disk.
     #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]
     capacity: Option<u64>,
@@ -69,9 +69,9 @@ struct Machine {
     log: LogOptions,
 }
 
-impl Machine {
+impl MachineOptions {
     /// The paths and addresses of the node, from the options, the variables and the defaults.
-    fn place(&self) -> Result<(Installation, SetupOptions), Box<dyn std::error::Error + Send + Sync>> {
+    fn installation(&self) -> Result<(Installation, SetupOptions), Box<dyn std::error::Error + Send + Sync>> {
         let is_root = rustix::process::geteuid().is_root();
         let variables = Variables::of_process();
         let option = self.data.as_deref().map(std::path::absolute).transpose()?;
@@ -82,46 +82,48 @@ impl Machine {
         let chosen = option.or(variable);
         let data = match &chosen {
             Some(data) => data.clone(),
-            None if is_root => DATA_OF_ROOT.into(),
+            None if is_root => SYSTEM_DATA.into(),
             None => default_data()?.with_file_name("trellis").join("data"),
         };
         let config = match &self.config {
             Some(config) => std::path::absolute(config)?,
-            None if is_root && chosen.is_none() => CONFIG_OF_ROOT.into(),
+            None if is_root && chosen.is_none() => SYSTEM_CONFIG.into(),
             None => data.with_file_name("trellis.toml"),
         };
         let links = self.listen.links(&variables)?;
         let address = self.address.clone().or(variables.value("TRELLIS_LINKS_ADVERTISE")?);
-        let place = Installation {
+        let installation = Installation {
             config,
             data,
             s3: self.listen.s3(&variables)?,
             links,
             advertise: address.map(|address| with_port(&address, links.port())),
         };
-        if let Some(name) = variables.any_for_node().filter(|_| self.uses_service(&place)) {
+        if let Some(name) = variables.any_for_node().filter(|_| self.uses_service(&installation)) {
             let problem = "the service `trellis` does not inherit this variable; move it to /etc/default/trellis, or add \
                            --foreground";
             return Err(invalid(name, problem).into());
         }
         let listeners = self.listen.others(&variables)?;
-        Ok((place, SetupOptions { listeners, variables }))
+        Ok((installation, SetupOptions { listeners, variables }))
     }
 
-    fn uses_service(&self, place: &Installation) -> bool {
-        !self.prepare && !self.foreground && service::runs(place)
+    fn uses_service(&self, installation: &Installation) -> bool {
+        !self.prepare && !self.foreground && service::runs(installation)
     }
 
-    /// The node of this machine; it is made if there is none.
+    /// Describes this machine's node for the layout, and creates the node if it does not exist.
     fn newcomer(
         &self,
         env: &Env,
-        place: &Installation,
+        installation: &Installation,
         zone: String,
     ) -> Result<Newcomer, Box<dyn std::error::Error + Send + Sync>> {
-        place.check()?;
-        let folder = node_of(env, place)?;
-        let capacity = self.capacity.or_else(|| disk_size::total_bytes([place.data.as_path()]));
+        installation.check()?;
+        let folder = open_or_create_node(env, installation)?;
+        let capacity = self
+            .capacity
+            .or_else(|| disk_size::total_bytes([installation.data.as_path()]));
         Ok(Newcomer {
             id: folder.name(),
             zone,
@@ -129,28 +131,29 @@ impl Machine {
         })
     }
 
-    /// Has the service run the node, if there is one, or runs it as `trellis server` does; and `meanwhile` beside it.
+    /// Starts the node, through the systemd service if there is one or else in this process, and runs `meanwhile`
+    /// against it.
     fn run<F: Future<Output = CliResult>>(
         &self,
         runtime: &Runtime,
-        place: &Installation,
+        installation: &Installation,
         meanwhile: impl FnOnce(Client) -> F,
     ) -> CliResult {
         if self.prepare {
-            say(format!(
+            print_line(format!(
                 "Wrote {0}. Start the node with: trellis server --config {0}",
-                place.config.display()
+                installation.config.display()
             ));
             return Ok(());
         }
-        if self.uses_service(place) {
+        if self.uses_service(installation) {
             return runtime.block_on(async {
-                let done = meanwhile(service::start(place).await?).await;
-                say("\nThe node runs as the service `trellis`, which also starts at boot.");
+                let done = meanwhile(service::start(installation).await?).await;
+                print_line("\nThe node runs as the service `trellis`, which also starts at boot.");
                 done
             });
         }
-        let ConfigFile { node: config, k2v, .. } = ConfigFile::load(&place.config)?;
+        let ConfigFile { node: config, k2v, .. } = ConfigFile::load(&installation.config)?;
         // By default, the log must not bury the output of the command.
         let has_filter = Variables::of_process().is_set("TRELLIS_LOG_FILTER");
         let filter = if has_filter { &config.log.filter } else { "warn" };
@@ -158,27 +161,27 @@ impl Machine {
         runtime.block_on(async {
             let (mut signals, reloads) = (Signals::listen()?, Reloads::listen()?);
             let env = Env::real();
-            let start = server::start_with_k2v(&env, &config, &k2v, &place.config);
+            let start = server::start_with_k2v(&env, &config, &k2v, &installation.config);
             let Some(started) = signals.or_start(start).await else {
                 return Ok(());
             };
             let node = started?;
             reloads.apply_to(&env, &node);
-            let beside = async { meanwhile(Client::connect(&place.data).await?).await };
-            match signals.or_start(beside).await {
+            let steps = async { meanwhile(Client::connect(&installation.data).await?).await };
+            match signals.or_start(steps).await {
                 Some(Ok(())) => {
-                    say(format!(
+                    print_line(format!(
                         "\nPress Ctrl-C to stop the node. To start it again, run: trellis server --config {}",
-                        place.config.display()
+                        installation.config.display()
                     ));
                     signals.then_stop(node.failure(), node.stop()).await?;
                 }
-                // The node goes on: what is left to do can be done by other commands.
+                // Keep the node running, so that the operator can finish the setup with other commands.
                 Some(Err(error)) => {
-                    say_error(&*error);
-                    say(format!(
+                    print_error(&*error);
+                    print_line(format!(
                         "The node keeps running until you press Ctrl-C. To check it, run: trellis status --data {}",
-                        place.data.display()
+                        installation.data.display()
                     ));
                     signals.then_stop(node.failure(), node.stop()).await?;
                 }
@@ -189,7 +192,7 @@ impl Machine {
     }
 }
 
-/// `HOST:PORT` of what people write: a name or an address, with a port or without.
+/// Appends `port` to a host name or IP address that does not include one.
 fn with_port(address: &str, port: u16) -> String {
     if let Ok(ip) = address.parse::<IpAddr>() {
         return SocketAddr::new(ip, port).to_string();
@@ -201,20 +204,20 @@ fn with_port(address: &str, port: u16) -> String {
     }
 }
 
-/// Asks until `lacks` finds nothing any more in the node's status; after a while says what it waits for, and ends with that as
-/// an error after two minutes.
-async fn until(node: &mut Client, mut lacks: impl FnMut(&Status) -> Option<String>) -> CliResult {
-    const TOLD_AFTER: u32 = 50;
+/// Polls the node's status until `pending` returns `None`. Its message is printed after 10 seconds, and returned as an
+/// error after two minutes.
+async fn wait_until(node: &mut Client, mut pending: impl FnMut(&Status) -> Option<String>) -> CliResult {
+    const REPORT_AFTER_POLLS: u32 = 50;
     const POLLS_MAX: u32 = 600;
     let mut polls = 0;
     loop {
         let status: Status = node.get("/v1/status").await?;
-        let Some(lack) = lacks(&status) else {
+        let Some(reason) = pending(&status) else {
             return Ok(());
         };
         match polls {
-            TOLD_AFTER => say(format!("Waiting: {lack}")),
-            POLLS_MAX => return Err(lack.into()),
+            REPORT_AFTER_POLLS => print_line(format!("Waiting: {reason}")),
+            POLLS_MAX => return Err(reason.into()),
             _ => {}
         }
         polls += 1;
@@ -222,12 +225,12 @@ async fn until(node: &mut Client, mut lacks: impl FnMut(&Status) -> Option<Strin
     }
 }
 
-fn unwell(status: &Status) -> Option<String> {
-    let is_well = status.health.state == HealthState::Well;
-    (!is_well).then(|| format!("the node is not serving yet: {}", status.health.reason))
+fn not_serving(status: &Status) -> Option<String> {
+    let is_healthy = status.health.state == HealthState::Well;
+    (!is_healthy).then(|| format!("the node is not serving yet: {}", status.health.reason))
 }
 
-/// The options that name the node for other commands.
+/// The options that select this node in the commands that are printed.
 fn options(data: &Path) -> String {
     format!(" --data {}", quoted(data))
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use trellis_admin::layout::{Applied, Apply, Change, Preview, Role, StagedReport};
-use trellis_admin::{Client, LinkState, NodeRole, NodeStatus, ProblemKind, Status, called};
+use trellis_admin::{Client, LinkState, NodeRole, NodeStatus, ProblemKind, Status, find_nodes};
 use trellis_config::membership::joining::Newcomer;
 use trellis_env::{Env, boxed};
 
@@ -14,7 +14,7 @@ use crate::cli::CliResult;
 use crate::cli::layout::show;
 use crate::cli::names::Names;
 use crate::cli::terminal::confirm::confirmed;
-use crate::cli::terminal::output::{bytes, counted, quoted, say, short};
+use crate::cli::terminal::output::{bytes, counted, print_line, quoted, short};
 
 /// The replication factor that a new cluster gets once it has this many nodes.
 const REPLICAS: usize = 3;
@@ -90,7 +90,7 @@ impl Proposal {
         ];
         if self.propose(node, &changes).await? {
             let id = short(&old.id);
-            say(format!(
+            print_line(format!(
                 "This node replaces node {id}. To finish:\n  1. Wait until the data has been copied: trellis wait{options}\n  \
                  2. Stop the old node if it is still running, then run: trellis node forget {id}{options}"
             ));
@@ -111,9 +111,9 @@ impl Proposal {
             let next = self.next_steps(node, &preview, &status, changes).await?;
             return Err(format!("the layout was not applied because it cannot complete: {obstacle}.\n{next}").into());
         }
-        say(format!("\n{}", show::preview_table(&preview)));
+        print_line(format!("\n{}", show::preview_table(&preview)));
         if !self.yes && !confirmed("Apply this layout?")? {
-            say(format!(
+            print_line(format!(
                 "The layout was not applied. To apply it later, run: trellis layout apply{options}"
             ));
             return Ok(false);
@@ -123,7 +123,7 @@ impl Proposal {
             hash: Some(preview.hash),
         };
         let applied: Applied = node.post("/v1/layout/apply", &apply).await?;
-        say(format!(
+        print_line(format!(
             "Layout {} was applied. Every object will have {} once the data has been copied.",
             applied.version,
             counted(preview.replication_factor.into(), "replica", "replicas")
@@ -211,7 +211,7 @@ async fn connected_status(node: &mut Client, leaving: Option<&str>) -> Result<St
 fn find_member(members: &[NodeStatus], name: &str) -> Result<NodeStatus, String> {
     let mut found: Vec<&NodeStatus> = members.iter().filter(|node| node.zone == name).collect();
     if found.is_empty() {
-        found = called(members, name);
+        found = find_nodes(members, name);
     }
     let names = Names::of(members);
     let list = |nodes: Vec<&NodeStatus>| {

@@ -1,4 +1,4 @@
-//! The service of systemd that runs the node of a machine, where it is installed.
+//! Starts a node through its systemd service, if that is installed.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -7,28 +7,28 @@ use std::time::Duration;
 use trellis_admin::Client;
 use trellis_config::membership::joining::Installation;
 
-use super::{DATA_OF_ROOT, POLL};
-use crate::cli::terminal::asking::CONFIG_OF_ROOT;
+use super::{POLL, SYSTEM_DATA};
+use crate::cli::terminal::admin::SYSTEM_CONFIG;
 
-/// As deploy/trellis.service is called where it is installed.
+/// The installed name of `deploy/trellis.service`.
 const SERVICE: &str = "trellis.service";
-/// There while systemd runs the machine.
+/// A directory that exists only if the machine was booted with systemd.
 const SYSTEMD: &str = "/run/systemd/system";
-/// How long the node may take until it can be asked.
+/// How long the node may take to open its admin socket.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Is there a service that runs the node whose files these are?
-pub(super) fn runs(place: &Installation) -> bool {
-    let is_its_place = place.config == Path::new(CONFIG_OF_ROOT) && place.data == Path::new(DATA_OF_ROOT);
+/// Whether the service is installed and uses the paths of this installation.
+pub(super) fn manages(installation: &Installation) -> bool {
+    let is_its_place = installation.config == Path::new(SYSTEM_CONFIG) && installation.data == Path::new(SYSTEM_DATA);
     is_its_place && Path::new(SYSTEMD).exists() && systemctl(&["cat", SERVICE]).is_ok()
 }
 
-/// Starts it, now and whenever the machine starts, and connects to its node.
-pub(super) async fn start(place: &Installation) -> Result<Client, String> {
+/// Enables and starts the service, and connects to its node.
+pub(super) async fn start(installation: &Installation) -> Result<Client, String> {
     systemctl(&["enable", "--now", SERVICE])?;
     let mut waited = Duration::ZERO;
     loop {
-        match Client::connect(&place.data).await {
+        match Client::connect(&installation.data).await {
             Ok(client) => return Ok(client),
             Err(error) if waited >= START_TIMEOUT => {
                 return Err(format!(

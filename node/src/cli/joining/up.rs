@@ -1,21 +1,21 @@
 //! `trellis up`.
 
 use clap::Args;
-use trellis_admin::{NewInvitation, Printed, Status};
+use trellis_admin::{InvitationResponse, NewInvitation, Status};
 use trellis_cluster::folder::has_run;
-use trellis_config::membership::joining::{CREDENTIALS_FILE, Installation, begin_cluster_with, own_address};
+use trellis_config::membership::joining::{CREDENTIALS_FILE, Installation, create_cluster_with, own_address};
 use trellis_config::partitions;
 use trellis_env::Env;
 
-use super::{Machine, options, until, unwell};
+use super::{MachineOptions, not_serving, options, wait_until};
 use crate::cli::CliResult;
 use crate::cli::running::runtime;
-use crate::cli::terminal::output::say;
+use crate::cli::terminal::output::print_line;
 use crate::start::first_start::FirstStart;
 use crate::start::provisional::Provisional;
 
-/// How long the line for the other machines is good.
-const VALID_S: u64 = 24 * 3600;
+/// How long the printed invitation is valid.
+const INVITATION_VALID_S: u64 = 24 * 3600;
 
 /// Create a cluster on this machine, start its node, and print an invitation for other machines.
 ///
@@ -49,7 +49,7 @@ pub(in crate::cli) struct Up {
     #[arg(long)]
     provisional: bool,
     #[command(flatten)]
-    machine: Machine,
+    machine: MachineOptions,
 }
 
 impl Up {
@@ -63,45 +63,45 @@ impl Up {
         } = self;
         let runtime = runtime()?;
         let _entered = runtime.enter();
-        let (env, (place, setup)) = (Env::real(), machine.place()?);
-        let address = peer_address(&place)?;
+        let (env, (installation, setup)) = (Env::real(), machine.installation()?);
+        let address = peer_address(&installation)?;
         let first = FirstStart::from_variables(&setup.variables)?;
-        let node = machine.newcomer(&env, &place, zone)?;
+        let node = machine.newcomer(&env, &installation, zone)?;
         let partitions = partitions.unwrap_or_else(|| partitions::recommended(machines as usize));
-        place.check_variables(&setup, &node)?;
-        let is_new = !has_run(&place.data);
+        installation.check_variables(&setup, &node)?;
+        let is_new = !has_run(&installation.data);
         if provisional && is_new {
-            Provisional::create(&env, &place.data)?;
+            Provisional::create(&env, &installation.data)?;
         }
-        begin_cluster_with(&env, &place, &setup, &node, &address, partitions)?;
+        create_cluster_with(&env, &installation, &setup, &node, &address, partitions)?;
         if !is_new {
-            say(format!(
+            print_line(format!(
                 "{} already contains a node, which keeps its cluster, zone, capacity and access keys.",
-                place.data.display()
+                installation.data.display()
             ));
         }
         let key = match &first.key {
             Some(key) => key.id.to_string(),
-            None if is_new => format!("in {}", place.config.with_file_name(CREDENTIALS_FILE).display()),
+            None if is_new => format!("in {}", installation.config.with_file_name(CREDENTIALS_FILE).display()),
             None => "unchanged".to_owned(),
         };
-        machine.run(&runtime, &place, async |mut client| {
-            until(&mut client, unwell).await?;
-            say(format!(
+        machine.run(&runtime, &installation, async |mut client| {
+            wait_until(&mut client, not_serving).await?;
+            print_line(format!(
                 "The node serves S3 at {}; its first access key is {key}.",
-                place.endpoint()
+                installation.endpoint()
             ));
             let status: Status = client.get("/v1/status").await?;
             if let Some(console) = status.console {
-                say(format!("The console is at {console}. Sign in with that access key."));
+                print_line(format!("The console is at {console}. Sign in with that access key."));
             }
             if machines > 1 {
                 let new = NewInvitation {
                     machines: machines - 1,
-                    valid_s: VALID_S,
+                    valid_s: INVITATION_VALID_S,
                 };
-                let printed: Printed = client.post("/v1/invitations", &new).await?;
-                say(format!(
+                let printed: InvitationResponse = client.post("/v1/invitations", &new).await?;
+                print_line(format!(
                     "\nWithin 24 hours, run this on {} more machine{}:\n\n  trellis join {} --zone ZONE\n\nAnyone \
                      who has this invitation can join the cluster, so send it over a secure channel.",
                     machines - 1,
@@ -109,9 +109,9 @@ impl Up {
                     printed.invitation
                 ));
             }
-            say(format!(
+            print_line(format!(
                 "\nTo check the cluster, run: trellis status{}",
-                options(&place.data)
+                options(&installation.data)
             ));
             Ok(())
         })
@@ -119,12 +119,12 @@ impl Up {
 }
 
 /// The address at which other nodes reach this one.
-fn peer_address(place: &Installation) -> Result<String, &'static str> {
-    match &place.advertise {
+fn peer_address(installation: &Installation) -> Result<String, &'static str> {
+    match &installation.advertise {
         Some(address) => Ok(address.clone()),
-        None if !place.links.ip().is_unspecified() => Ok(place.links.to_string()),
+        None if !installation.links.ip().is_unspecified() => Ok(installation.links.to_string()),
         None => match own_address() {
-            Some(address) => Ok(format!("{address}:{}", place.links.port())),
+            Some(address) => Ok(format!("{address}:{}", installation.links.port())),
             None => Err("this machine has no address that other machines can reach; specify --address HOST"),
         },
     }

@@ -1,4 +1,4 @@
-//! Whether a node's disks hold what it is to offer, as far as this machine can see them.
+//! Warns if the capacity assigned to the local node exceeds the size of its disks.
 
 use std::path::Path;
 
@@ -8,7 +8,7 @@ use trellis_cluster::folder::disk_size::{excess, total_bytes};
 
 use crate::cli::terminal::output::{note, short};
 
-/// A node and what it is to offer.
+/// The ID of a node and its assigned capacity in bytes.
 type Offer<'a> = (&'a str, u64);
 
 pub(super) fn staged(staged: &StagedReport) -> Vec<Offer<'_>> {
@@ -32,8 +32,8 @@ pub(super) fn previewed(nodes: &[PreviewNode]) -> Vec<Offer<'_>> {
     offers.filter_map(|(id, offer)| Some((id, offer?))).collect()
 }
 
-/// Warns of the node that is asked, if it is to offer far more than its disks hold. Those of others cannot be seen from here.
-/// What was asked for is done by then, so that nothing is said where the node does not tell of its disks.
+/// Warns if the capacity of the queried node far exceeds its disks. The disks of other nodes are not visible from here.
+/// The command has already succeeded, so a failure to get the status is ignored.
 pub(super) async fn warn(node: &mut Client, offers: &[Offer<'_>]) {
     if offers.is_empty() {
         return;

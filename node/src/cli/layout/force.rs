@@ -3,14 +3,14 @@
 use std::cmp::Reverse;
 
 use clap::Args;
-use trellis_admin::layout::{self, BucketLoss, Fate, ForceReport, ForcedReport};
+use trellis_admin::layout::{self, BucketLoss, ForceReport, ForcedReport, LossOutcome};
 
 use super::show;
 use crate::cli::CliResult;
-use crate::cli::terminal::asking::Asking;
+use crate::cli::terminal::admin::AdminArgs;
 use crate::cli::terminal::output::{counted, short, table};
 
-/// Buckets that are named for people.
+/// The maximum number of buckets in the human-readable output.
 const BUCKETS_SHOWN: usize = 20;
 
 /// Force a layout after a quorum has been lost permanently. Data may be lost.
@@ -49,7 +49,7 @@ pub(in crate::cli) struct Force {
     #[arg(long, requires = "version")]
     yes_lose_data: bool,
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 impl Force {
@@ -58,31 +58,31 @@ impl Force {
             true => ("/v1/layout/force", String::new()),
             false => ("/v1/layout/force/preview", self.command()),
         };
-        let order = layout::Force {
+        let request = layout::Force {
             lost: self.lost,
             epoch: self.epoch,
             version: self.version,
             although_heard: self.although_heard,
         };
-        let asking = self.asking;
-        asking.ask(async |mut node| {
-            let report: ForceReport = node.post(path, &order).await?;
-            asking.print(&report, |report| match again.is_empty() {
-                true => done(report, &asking.options()),
-                false => shown(report, &again, &asking.options()),
+        let admin = self.admin;
+        admin.with_node(async |mut node| {
+            let report: ForceReport = node.post(path, &request).await?;
+            admin.print(&report, |report| match again.is_empty() {
+                true => done(report, &admin.options()),
+                false => shown(report, &again, &admin.options()),
             })
         })
     }
 
-    /// The options of the command that does it, but for the layout's number.
+    /// The command line that forces this layout, without `--version` and `--yes-lose-data`.
     fn command(&self) -> String {
         let lost: String = self.lost.iter().map(|node| format!(" --lost {node}")).collect();
-        let heard = if self.although_heard {
+        let recent = if self.although_heard {
             " --allow-recently-seen"
         } else {
             ""
         };
-        format!("trellis layout force{lost} --epoch {}{heard}", self.epoch)
+        format!("trellis layout force{lost} --epoch {}{recent}", self.epoch)
     }
 }
 
@@ -123,7 +123,7 @@ fn cost(report: &ForceReport) -> String {
     )
 }
 
-/// What that means for buckets: the worst first.
+/// Describes the losses of each bucket, worst first.
 fn losses(report: &ForceReport) -> String {
     let Some(losses) = &report.losses else {
         return String::new();
@@ -154,22 +154,22 @@ fn losses(report: &ForceReport) -> String {
     lines.join("\n")
 }
 
-fn names_and_keys(fate: Fate) -> &'static str {
+fn names_and_keys(fate: LossOutcome) -> &'static str {
     match fate {
-        Fate::Kept => "Buckets, their names and access keys are kept.",
-        Fate::NewestInDoubt => {
+        LossOutcome::Kept => "Buckets, their names and access keys are kept.",
+        LossOutcome::NewestInDoubt => {
             "Buckets, their names and access keys are kept, except possibly for the latest changes: check `trellis bucket list` \
              and `trellis key list` afterwards."
         }
-        Fate::Unknown => {
+        LossOutcome::Unknown => {
             "The effect on buckets, their names and access keys is unknown, because no node that may have them \
              responded in time. Retry before you continue."
         }
-        Fate::SomeLost => {
+        LossOutcome::SomeLost => {
             "SOME buckets, bucket names and access keys ARE LOST, and objects in those buckets can no longer be \
              read. Afterwards, recreate the missing ones, and restore the objects from a backup."
         }
-        Fate::Lost => {
+        LossOutcome::Lost => {
             "Buckets, their names and access keys ARE ALL LOST, so no object can be read, even if its data survives. \
              Afterwards, recreate them (`trellis key create`, `trellis bucket create`), and restore the objects from \
              a backup."
@@ -179,30 +179,34 @@ fn names_and_keys(fate: Fate) -> &'static str {
 
 fn bucket_loses(bucket: &BucketLoss) -> String {
     let items = match bucket.items {
-        None | Some(Fate::Kept) => return objects_lost(bucket),
-        Some(Fate::NewestInDoubt) => "the latest writes of its K2V items may be lost",
-        Some(Fate::Unknown | Fate::SomeLost) => "loses the K2V items of some partition keys",
-        Some(Fate::Lost) => "loses ALL of its K2V items",
+        None | Some(LossOutcome::Kept) => return objects_lost(bucket),
+        Some(LossOutcome::NewestInDoubt) => "the latest writes of its K2V items may be lost",
+        Some(LossOutcome::Unknown | LossOutcome::SomeLost) => "loses the K2V items of some partition keys",
+        Some(LossOutcome::Lost) => "loses ALL of its K2V items",
     };
     match bucket.objects {
-        Fate::Kept => format!("loses no objects; {items}"),
-        Fate::Lost => format!("loses ALL of its objects; {items}"),
-        Fate::NewestInDoubt | Fate::Unknown | Fate::SomeLost => format!("{}; {items}", objects_lost(bucket)),
+        LossOutcome::Kept => format!("loses no objects; {items}"),
+        LossOutcome::Lost => format!("loses ALL of its objects; {items}"),
+        LossOutcome::NewestInDoubt | LossOutcome::Unknown | LossOutcome::SomeLost => {
+            format!("{}; {items}", objects_lost(bucket))
+        }
     }
 }
 
 fn objects_lost(bucket: &BucketLoss) -> String {
     match (bucket.objects, bucket.lost_percent) {
-        (Fate::Kept, _) => "loses nothing".to_owned(),
-        (Fate::NewestInDoubt, _) => "stays readable; the latest writes may be lost or reverted".to_owned(),
-        (Fate::Unknown, _) => "unknown: no node responded in time".to_owned(),
-        (Fate::SomeLost, Some(percent)) => format!("loses about {percent} % of its objects; the others stay readable"),
-        (Fate::SomeLost, None) => "loses all objects that new owners had not copied yet".to_owned(),
-        (Fate::Lost, _) => "loses EVERYTHING".to_owned(),
+        (LossOutcome::Kept, _) => "loses nothing".to_owned(),
+        (LossOutcome::NewestInDoubt, _) => "stays readable; the latest writes may be lost or reverted".to_owned(),
+        (LossOutcome::Unknown, _) => "unknown: no node responded in time".to_owned(),
+        (LossOutcome::SomeLost, Some(percent)) => {
+            format!("loses about {percent} % of its objects; the others stay readable")
+        }
+        (LossOutcome::SomeLost, None) => "loses all objects that new owners had not copied yet".to_owned(),
+        (LossOutcome::Lost, _) => "loses EVERYTHING".to_owned(),
     }
 }
 
-/// What may be lost.
+/// Describes the data that a forced layout may lose.
 pub(super) fn forced(forced: &ForcedReport, partitions: usize) -> String {
     let lost: Vec<&str> = forced.lost.iter().map(|id| short(id)).collect();
     let of = |count: usize| counted(count as u64, "partition", "partitions");

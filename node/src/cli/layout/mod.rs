@@ -1,17 +1,17 @@
 //! `trellis layout`.
 
-mod away;
 mod disks;
 mod force;
+mod format;
+mod offline;
 pub(super) mod show;
 mod steps;
-mod words;
 
 use clap::{Args, Subcommand};
 use trellis_admin::layout::{History as Layouts, LayoutReport};
 
 use super::CliResult;
-use super::terminal::asking::Asking;
+use super::terminal::admin::AdminArgs;
 use force::Force;
 use steps::{Apply, Assign, Config, Preview, Remove, Revert};
 
@@ -46,7 +46,7 @@ pub(super) enum Layout {
 #[command(after_help = "Example:\n  trellis layout show --data /var/lib/trellis")]
 pub(super) struct Show {
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 /// Show all layouts and the progress of the data migration.
@@ -56,20 +56,20 @@ pub(super) struct Show {
 #[command(after_help = "Example:\n  trellis layout history --json | jq '.versions[0]'")]
 pub(super) struct History {
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 impl Layout {
     pub(super) fn run(self) -> CliResult {
         match self {
-            Layout::Show(Show { asking }) => asking.ask(async |mut node| {
+            Layout::Show(Show { admin }) => admin.with_node(async |mut node| {
                 let layout: LayoutReport = node.get("/v1/layout").await?;
-                asking.print(&layout, |layout| show::layout(layout, &asking.options()))
+                admin.print(&layout, |layout| show::layout(layout, &admin.options()))
             }),
-            Layout::History(History { asking }) => asking.ask(async |mut node| {
+            Layout::History(History { admin }) => admin.with_node(async |mut node| {
                 let history: Layouts = node.get("/v1/layout/history").await?;
                 let layout: LayoutReport = node.get("/v1/layout").await?;
-                asking.print(&history, |history| show::history(history, &layout, &asking.options()))
+                admin.print(&history, |history| show::history(history, &layout, &admin.options()))
             }),
             Layout::Assign(command) => command.run(),
             Layout::Remove(command) => command.run(),

@@ -1,18 +1,18 @@
-//! Layouts for people.
+//! Formats layouts, previews and the layout history.
 
 use trellis_admin::layout::{
-    Away, Copies, History, LayoutReport, LayoutState, NewRole, NodeMoving, Placement, Preview, PreviewNode,
-    PreviewZone, Role, RoleReport, Room, StagedReport, TooSmall, VersionReport,
+    CapacityCheck, CapacityShortfall, History, LayoutReport, LayoutState, MigrationSize, NewRole, NodeMigration,
+    OfflinePolicy, Placement, Preview, PreviewNode, PreviewZone, Role, RoleReport, StagedReport, VersionReport,
 };
 use trellis_admin::{LinkState, NoRole, NodeRole, NodeStatus};
 
-use super::away::{back, cannot_move, left_out, owed, warning};
 use super::force;
-use super::words::{change, keeping, role};
+use super::format::{change, replication, role};
+use super::offline::{cannot_move, left_out, returned, waiting_for, warning};
 use crate::cli::status::state;
-use crate::cli::terminal::output::{amount, bytes, counted, moment, percent, short, span, table};
+use crate::cli::terminal::output::{amount, bytes, counted, percent, short, span, table, utc_time};
 
-/// The newest layout, with what comes next.
+/// Formats the newest layout and the suggested next commands.
 pub(super) fn layout(layout: &LayoutReport, options: &str) -> String {
     let moving = match layout.state {
         LayoutState::Settled => String::new(),
@@ -37,16 +37,16 @@ pub(super) fn layout(layout: &LayoutReport, options: &str) -> String {
     );
     format!(
         "layout  {version}{epoch}{moving}
-stores  {keeping}
+stores  {replication}
 size    {partitions} of up to {partition_bytes}: {usable} usable{proof}
 
-{roles}{back}{copying}{idle}{staged}",
+{roles}{returned}{copying}{idle}{staged}",
         version = layout.version,
         epoch = match layout.epoch {
             0 => String::new(),
             epoch => format!(", epoch {epoch}"),
         },
-        keeping = keeping(layout.replication_factor, layout.zone_redundancy),
+        replication = replication(layout.replication_factor, layout.zone_redundancy),
         partitions = counted(layout.partitions as u64, "partition", "partitions"),
         partition_bytes = bytes(layout.partition_bytes),
         usable = bytes(layout.usable_bytes),
@@ -54,10 +54,10 @@ size    {partitions} of up to {partition_bytes}: {usable} usable{proof}
             Placement::Proven => "",
             Placement::NotProven => " (A BETTER PLACEMENT MAY BE POSSIBLE)",
         },
-        back = back(layout, options),
+        returned = returned(layout, options),
         copying = copying(&layout.moving),
         idle = idle(&layout.nodes, options),
-        staged = what_is_staged(&layout.staged, options),
+        staged = staged_section(&layout.staged, options),
     )
 }
 
@@ -78,13 +78,13 @@ fn role_row(node: &RoleReport, layout: &LayoutReport) -> [String; 8] {
     ]
 }
 
-/// Who copies how much, how fast, and how much longer.
-pub(super) fn copying(moving: &[NodeMoving]) -> String {
+/// A table of the nodes that are copying data, with the amount, the rate and the time left.
+pub(super) fn copying(moving: &[NodeMigration]) -> String {
     if moving.is_empty() {
         return String::new();
     }
     let none = || "-".to_owned();
-    let row = |node: &NodeMoving| {
+    let row = |node: &NodeMigration| {
         let (least, work) = (node.missing.at_least, node.work.as_ref());
         [
             short(&node.id).to_owned(),
@@ -107,8 +107,8 @@ pub(super) fn copying(moving: &[NodeMoving]) -> String {
     )
 }
 
-/// Why a node gets no further, if it says so.
-fn stuck(node: &NodeMoving) -> Option<String> {
+/// The reason why a node's sync is paused, if it reports one.
+fn stuck(node: &NodeMigration) -> Option<String> {
     let work = node.work.as_ref()?;
     let paused = work.paused.as_ref()?;
     let error = work
@@ -143,14 +143,14 @@ fn idle(nodes: &[NodeStatus], options: &str) -> String {
     format!("\n\nWithout a role:\n\n{table}{next}")
 }
 
-fn what_is_staged(staged: &StagedReport, options: &str) -> String {
+fn staged_section(staged: &StagedReport, options: &str) -> String {
     if *staged == StagedReport::default() {
         return String::new();
     }
     format!("\n\n{}\nNext: trellis layout preview{options}", self::staged(staged))
 }
 
-/// What is staged.
+/// Formats the staged changes under a heading.
 pub(super) fn staged(staged: &StagedReport) -> String {
     let lines = changes(staged);
     match lines.is_empty() {
@@ -159,7 +159,7 @@ pub(super) fn staged(staged: &StagedReport) -> String {
     }
 }
 
-/// A line for each change.
+/// One line for each staged change.
 pub(super) fn changes(staged: &StagedReport) -> String {
     let node = |node: &NewRole| match node {
         NewRole::Assign {
@@ -183,8 +183,8 @@ pub(super) fn changes(staged: &StagedReport) -> String {
         .zone_redundancy
         .map(|zones| format!("  zone redundancy {zones}\n"));
     let away = staged.away.map(|away| match away {
-        Away::LeaveOut => "  leave out nodes that have been offline for too long\n".to_owned(),
-        Away::Keep => "  wait for offline nodes\n".to_owned(),
+        OfflinePolicy::LeaveOut => "  leave out nodes that have been offline for too long\n".to_owned(),
+        OfflinePolicy::Keep => "  wait for offline nodes\n".to_owned(),
     });
     nodes.chain(factor).chain(zones).chain(away).collect()
 }
@@ -196,7 +196,7 @@ fn in_brackets(tags: &[String]) -> String {
     }
 }
 
-/// What would come, and the command that makes it come.
+/// Formats a preview and the command that applies it.
 pub(super) fn preview(preview: &Preview, options: &str) -> String {
     let (version, table) = (preview.version, preview_table(preview));
     let hash = preview.hash.get(..8).unwrap_or_default();
@@ -206,7 +206,7 @@ pub(super) fn preview(preview: &Preview, options: &str) -> String {
     }
 }
 
-/// What would come.
+/// Formats a preview and its warnings.
 pub(in crate::cli) fn preview_table(preview: &Preview) -> String {
     let nodes = table(
         ["NODE", "ZONE", "CAPACITY", "USABLE", "PARTITIONS", "CHANGE", "TO COPY"],
@@ -219,7 +219,7 @@ pub(in crate::cli) fn preview_table(preview: &Preview) -> String {
     let version = preview.version;
     format!(
         "layout  {version}, if applied
-stores  {keeping}
+stores  {replication}
 size    {after} usable, currently {before}
 moves   {moves}{left}{follows}
 
@@ -227,7 +227,7 @@ moves   {moves}{left}{follows}
 
 {zones}
 {fewer}{weaker}{room}{idle}{partitions}{left_out}{warning}",
-        keeping = keeping(preview.replication_factor, preview.zone_redundancy),
+        replication = replication(preview.replication_factor, preview.zone_redundancy),
         after = bytes(preview.usable_bytes_after),
         before = bytes(preview.usable_bytes_before),
         moves = moves(preview),
@@ -260,12 +260,12 @@ fn moves(preview: &Preview) -> String {
     format!("{}{time}", moved(preview.moves, &preview.copies))
 }
 
-/// Replicas that are copied, and how much that is.
-pub(super) fn moved(replicas: u64, copies: &Copies) -> String {
-    /// A count of the last minute is called one of now.
+/// Formats the number and the size of the partition replicas to copy.
+pub(super) fn moved(replicas: u64, copies: &MigrationSize) -> String {
+    /// The age of a count is shown only if it exceeds this.
     const NEW_S: u64 = 60;
     let replicas = counted(replicas, "partition replica", "partition replicas");
-    let much = match (copies.uncounted, copies.counted.is_nothing()) {
+    let size = match (copies.uncounted, copies.counted.is_nothing()) {
         (0, _) => amount(&copies.counted),
         (_, true) => "size not counted yet".to_owned(),
         (_, false) => format!("at least {}", amount(&copies.counted)),
@@ -274,11 +274,11 @@ pub(super) fn moved(replicas: u64, copies: &Copies) -> String {
         0..=NEW_S => String::new(),
         seconds => format!(", as counted {} ago", span(seconds)),
     };
-    format!("{replicas}: {much}{age}")
+    format!("{replicas}: {size}{age}")
 }
 
-/// The same in a column.
-fn copied_to(copies: &Copies) -> String {
+/// The amount that a node has to copy, as a table cell.
+fn copied_to(copies: &MigrationSize) -> String {
     match (copies.counted.bytes, copies.uncounted) {
         (0, 0) => "-".to_owned(),
         (0, _) => "not counted yet".to_owned(),
@@ -297,10 +297,11 @@ fn left(partitions: usize) -> String {
     }
 }
 
-/// Who could not hold what is stored now, and how sure that is.
-fn room(room: &Room) -> String {
-    let lacks = |node: &TooSmall| format!("{} by {}", short(&node.id.to_string()), bytes(node.lacking_bytes));
-    let too_small: Vec<String> = room.too_small.iter().map(lacks).collect();
+/// Warns about nodes that are too small for the stored data, and about data that has not been counted yet.
+fn room(room: &CapacityCheck) -> String {
+    let shortfall =
+        |node: &CapacityShortfall| format!("{} by {}", short(&node.id.to_string()), bytes(node.lacking_bytes));
+    let too_small: Vec<String> = room.too_small.iter().map(shortfall).collect();
     let too_small = match too_small.as_slice() {
         [] => String::new(),
         nodes => format!("\nTOO SMALL for the stored data: {}.\n", nodes.join(", ")),
@@ -316,7 +317,7 @@ fn room(room: &Room) -> String {
     format!("{too_small}{uncounted}")
 }
 
-/// An operator who adds a node wants to know why it gets nothing.
+/// Explains why a storage node gets no partitions.
 fn unused(nodes: &[PreviewNode]) -> String {
     let is_unused = |node: &&PreviewNode| matches!(node.role, Some(Role::Storage { .. })) && node.after == 0;
     let unused: Vec<&str> = nodes.iter().filter(is_unused).map(|node| short(&node.id)).collect();
@@ -342,7 +343,7 @@ fn node_row(node: &PreviewNode) -> [String; 7] {
     ]
 }
 
-/// A zone that is misspelt looks like one less.
+/// Warns if the number of zones decreases, which can be the result of a misspelt zone.
 fn fewer_zones(zones: &[PreviewZone]) -> String {
     let now = zones.iter().filter(|zone| zone.before > 0).count();
     let then = zones.iter().filter(|zone| zone.after > 0).count();
@@ -370,20 +371,20 @@ fn zone_row(zone: &PreviewZone) -> [String; 4] {
     ]
 }
 
-/// All layouts, and how far the newest is.
+/// Formats all layouts and the progress of the migration.
 pub(super) fn history(history: &History, layout: &LayoutReport, options: &str) -> String {
     let versions = &history.versions;
     let row = |version: &VersionReport| {
         [
             version.version.to_string(),
             match (version.version, version.decided_ms) {
-                (_, Some(decided_ms)) => moment(decided_ms),
+                (_, Some(decided_ms)) => utc_time(decided_ms),
                 (1, None) => "initial".to_owned(),
                 (_, None) => "unknown".to_owned(),
             },
             match version.partitions_active {
                 0 => match version.retired_ms {
-                    Some(retired_ms) => format!("retired {}", moment(retired_ms)),
+                    Some(retired_ms) => format!("retired {}", utc_time(retired_ms)),
                     None => "retired".to_owned(),
                 },
                 active if active == version.partitions => "active".to_owned(),
@@ -395,7 +396,7 @@ pub(super) fn history(history: &History, layout: &LayoutReport, options: &str) -
             },
             percent(version.shares_synced as u64, version.shares as u64),
             version.nodes.to_string(),
-            keeping(version.replication_factor, version.zone_redundancy),
+            replication(version.replication_factor, version.zone_redundancy),
             version.hash.get(..8).unwrap_or_default().to_owned(),
         ]
     };
@@ -406,26 +407,26 @@ pub(super) fn history(history: &History, layout: &LayoutReport, options: &str) -
     let forces: String = versions.iter().filter_map(force).collect();
     let moves = match layout.only_waits_for().as_deref() {
         Some([]) => "No migration is in progress.".to_owned(),
-        Some(away) => owed(away, options),
+        Some(away) => waiting_for(away, options),
         None => match &history.stuck {
-            None => what_moves(versions),
-            Some(stuck) => format!("{}\n\n{}", what_moves(versions), cannot_move(stuck)),
+            None => migration_summary(versions),
+            Some(stuck) => format!("{}\n\n{}", migration_summary(versions), cannot_move(stuck)),
         },
     };
     format!("{rows}{forces}{}\n\n{moves}", copying(&history.moving))
 }
 
-/// What a force may have cost.
+/// Describes the possible losses, if this layout was forced.
 fn force(version: &VersionReport) -> Option<String> {
     let forced = version.forced.as_ref()?;
-    let told = force::forced(forced, version.partitions / 2);
+    let text = force::forced(forced, version.partitions / 2);
     Some(format!(
-        "\n\nLayout {} was forced, epoch {}. {told}",
+        "\n\nLayout {} was forced, epoch {}. {text}",
         version.version, forced.epoch
     ))
 }
 
-fn what_moves(versions: &[VersionReport]) -> String {
+fn migration_summary(versions: &[VersionReport]) -> String {
     let active = versions.iter().filter(|version| version.partitions_active > 0).count();
     let missing = versions
         .first()

@@ -1,19 +1,19 @@
-//! The steps of a change: what is staged, its effects, and applying it.
+//! The commands that stage, preview, apply and revert changes of the layout.
 
 use clap::Args;
 use serde::Serialize;
-use trellis_admin::layout::{self, Applied, Away, Change, LayoutReport, Role, RoleReport, StagedReport};
+use trellis_admin::layout::{self, Applied, Change, LayoutReport, OfflinePolicy, Role, RoleReport, StagedReport};
 use trellis_admin::{Client, ClientError};
 use trellis_config::Redundancy;
 use trellis_env::size::parse_bytes;
 
-use super::away::owed;
+use super::offline::waiting_for;
 use super::{disks, show};
 use crate::cli::CliResult;
 use crate::cli::names::id_of;
 use crate::cli::repair::pause;
-use crate::cli::terminal::asking::Asking;
-use crate::cli::terminal::progress::{HowFar, POLL, Progress};
+use crate::cli::terminal::admin::AdminArgs;
+use crate::cli::terminal::progress::{POLL, Progress, Step};
 
 /// Stage a new or changed role for a node. Omitted options keep their values.
 #[derive(Debug, Args)]
@@ -40,7 +40,7 @@ pub(in crate::cli) struct Assign {
     #[arg(long = "tag", value_name = "TAG")]
     tags: Vec<String>,
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 /// Stage the removal of a node. If it is running, it is used until its data has been migrated.
@@ -55,7 +55,7 @@ pub(in crate::cli) struct Remove {
     /// The node: its ID, a unique prefix of its ID, or its name in `trellis status`.
     node: String,
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 /// Stage a change of the replication factor or the zone redundancy.
@@ -76,15 +76,15 @@ pub(in crate::cli) struct Config {
     /// How the next layout treats nodes that have been offline for a long time: migrate their data to other nodes
     /// (`leave-out`, the default), or wait for them (`keep`).
     #[arg(long, value_name = "keep|leave-out", value_parser = away)]
-    away: Option<Away>,
+    away: Option<OfflinePolicy>,
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
-fn away(text: &str) -> Result<Away, &'static str> {
+fn away(text: &str) -> Result<OfflinePolicy, &'static str> {
     match text {
-        "keep" => Ok(Away::Keep),
-        "leave-out" => Ok(Away::LeaveOut),
+        "keep" => Ok(OfflinePolicy::Keep),
+        "leave-out" => Ok(OfflinePolicy::LeaveOut),
         _ => Err("expected keep or leave-out"),
     }
 }
@@ -94,7 +94,7 @@ fn away(text: &str) -> Result<Away, &'static str> {
 #[command(after_help = "Example:\n  trellis layout preview")]
 pub(in crate::cli) struct Preview {
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 /// Apply the staged changes as the next layout.
@@ -122,7 +122,7 @@ pub(in crate::cli) struct Apply {
     #[arg(long)]
     wait: bool,
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 /// Discard the staged changes. An applied layout cannot be undone, only superseded by another one.
@@ -130,7 +130,7 @@ pub(in crate::cli) struct Apply {
 #[command(after_help = "Example:\n  trellis layout revert")]
 pub(in crate::cli) struct Revert {
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 impl Assign {
@@ -146,13 +146,13 @@ impl Assign {
             role,
             tags: Some(self.tags).filter(|tags| !tags.is_empty()),
         };
-        stage(&self.asking, change)
+        stage(&self.admin, change)
     }
 }
 
 impl Remove {
     pub(super) fn run(self) -> CliResult {
-        stage(&self.asking, Change::Remove { node: self.node })
+        stage(&self.admin, Change::Remove { node: self.node })
     }
 }
 
@@ -163,11 +163,11 @@ impl Config {
             zone_redundancy: self.zone_redundancy,
             away: self.away,
         };
-        stage(&self.asking, change)
+        stage(&self.admin, change)
     }
 }
 
-/// The change with the ids of nodes that were called by their names.
+/// Replaces the node names in a change with IDs.
 async fn with_ids(node: &mut Client, change: Change) -> Result<Change, ClientError> {
     Ok(match change {
         Change::Assign {
@@ -192,16 +192,16 @@ async fn with_ids(node: &mut Client, change: Change) -> Result<Change, ClientErr
     })
 }
 
-/// Stages a change, and says what is staged then.
-pub(in crate::cli) fn stage(asking: &Asking, change: Change) -> CliResult {
-    asking.ask(async |mut node| {
+/// Stages a change, and prints all staged changes.
+pub(in crate::cli) fn stage(admin: &AdminArgs, change: Change) -> CliResult {
+    admin.with_node(async |mut node| {
         let change = with_ids(&mut node, change).await?;
         let staged: StagedReport = node.post("/v1/layout/staged", &change).await?;
-        asking.print(&staged, |staged| {
+        admin.print(&staged, |staged| {
             if *staged == StagedReport::default() {
                 return show::staged(staged);
             }
-            let next = format!("trellis layout preview{}", asking.options());
+            let next = format!("trellis layout preview{}", admin.options());
             format!("{}\nNothing has changed yet. Next: {next}", show::staged(staged))
         })?;
         disks::warn(&mut node, &disks::staged(&staged)).await;
@@ -211,10 +211,10 @@ pub(in crate::cli) fn stage(asking: &Asking, change: Change) -> CliResult {
 
 impl Preview {
     pub(super) fn run(self) -> CliResult {
-        let asking = self.asking;
-        asking.ask(async |mut node| {
+        let admin = self.admin;
+        admin.with_node(async |mut node| {
             let preview: layout::Preview = node.get("/v1/layout/preview").await?;
-            asking.print(&preview, |preview| show::preview(preview, &asking.options()))?;
+            admin.print(&preview, |preview| show::preview(preview, &admin.options()))?;
             disks::warn(&mut node, &disks::previewed(&preview.nodes)).await;
             Ok(())
         })
@@ -227,16 +227,16 @@ impl Apply {
             version,
             hash,
             wait,
-            asking,
+            admin,
         } = self;
-        asking.ask(async |mut node| {
+        admin.with_node(async |mut node| {
             let applied: Applied = node.post("/v1/layout/apply", &layout::Apply { version, hash }).await?;
             if wait {
-                let moved = Moved {
+                let moved = WaitOutput {
                     applied,
-                    away: until_moved(&mut node, applied.version).await?,
+                    away: wait_for_migration(&mut node, applied.version).await?,
                 };
-                asking.print(&moved, |Moved { applied, away }| {
+                admin.print(&moved, |WaitOutput { applied, away }| {
                     let moved = match away.is_empty() {
                         true => "the migration has finished.",
                         false => "all reachable nodes are in sync.",
@@ -245,15 +245,15 @@ impl Apply {
                 })?;
                 return match moved.away.as_slice() {
                     [] => Ok(()),
-                    away => Err(NotWhole(owed(away, &asking.options())).into()),
+                    away => Err(MigrationBlocked(waiting_for(away, &admin.options())).into()),
                 };
             }
-            asking.print(&applied, |applied| {
+            admin.print(&applied, |applied| {
                 let moving = match applied.moves {
                     0 => "No data has to be migrated.".to_owned(),
                     moves => format!("Migrating: {}.", show::moved(moves, &applied.copies)),
                 };
-                let next = format!("trellis layout history{}", asking.options());
+                let next = format!("trellis layout history{}", admin.options());
                 format!(
                     "layout {} was applied. {moving} `{next}` shows the progress.",
                     applied.version
@@ -263,23 +263,22 @@ impl Apply {
     }
 }
 
-/// Some copies are still missing, and nobody can say until when.
+/// The migration cannot finish until unreachable nodes return.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-struct NotWhole(String);
+struct MigrationBlocked(String);
 
-/// What is printed once nothing moves any more.
+/// The output of `apply --wait`.
 #[derive(Serialize)]
-struct Moved {
+struct WaitOutput {
     #[serde(flatten)]
     applied: Applied,
-    /// Nodes that lack something and cannot be reached.
+    /// The unreachable nodes that still have to sync.
     away: Vec<RoleReport>,
 }
 
-/// Waits until every share is at its owner in this layout, or in a newer one; returns those that are waited for in vain,
-/// for they cannot be reached.
-async fn until_moved(node: &mut Client, version: u64) -> Result<Vec<RoleReport>, ClientError> {
+/// Waits until every reachable node has synced this layout or a newer one. Returns the unreachable nodes that have not.
+async fn wait_for_migration(node: &mut Client, version: u64) -> Result<Vec<RoleReport>, ClientError> {
     let mut progress = Progress::new();
     loop {
         let layout: LayoutReport = node.get("/v1/layout").await?;
@@ -289,7 +288,7 @@ async fn until_moved(node: &mut Client, version: u64) -> Result<Vec<RoleReport>,
             return Ok(away);
         }
         let works = || layout.moving.iter().filter_map(|moving| moving.work.as_ref());
-        progress.show(&HowFar {
+        progress.show(&Step {
             // A partition replica has two shares: its rows and its blocks.
             done: layout.shares_synced as u64 / 2,
             of: layout.shares as u64 / 2,
@@ -304,12 +303,12 @@ async fn until_moved(node: &mut Client, version: u64) -> Result<Vec<RoleReport>,
 
 impl Revert {
     pub(super) fn run(self) -> CliResult {
-        let asking = self.asking;
-        asking.ask(async |mut node| {
-            let forgotten: StagedReport = node.delete_for("/v1/layout/staged").await?;
-            asking.print(&forgotten, |forgotten| match forgotten == &StagedReport::default() {
+        let admin = self.admin;
+        admin.with_node(async |mut node| {
+            let discarded: StagedReport = node.delete_for("/v1/layout/staged").await?;
+            admin.print(&discarded, |discarded| match discarded == &StagedReport::default() {
                 true => "nothing was staged".to_owned(),
-                false => format!("Discarded:\n{}", show::changes(forgotten).trim_end()),
+                false => format!("Discarded:\n{}", show::changes(discarded).trim_end()),
             })
         })
     }

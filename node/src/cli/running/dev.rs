@@ -12,12 +12,12 @@ use trellis_env::{Env, boxed};
 
 use super::{LogOptions, Signals, runtime};
 use crate::cli::CliResult;
-use crate::cli::terminal::asking::{DATA_VARIABLE, default_data, named_by};
-use crate::cli::terminal::output::{quoted, say};
+use crate::cli::terminal::admin::{DATA_VARIABLE, default_data, path_variable};
+use crate::cli::terminal::output::{print_line, quoted};
 use crate::node::Settings;
 use crate::start::dev::{DevCluster, DevOptions, NODES_MAX};
 
-/// Nodes of one process share a machine that does other things as well.
+/// A small reserve of free space, because a development cluster shares its disk with other applications.
 const MIN_FREE_BYTES: u64 = 64 << 20;
 
 /// Run a complete cluster in this process, for evaluation and testing.
@@ -85,7 +85,7 @@ pub(crate) struct Dev {
 impl Dev {
     pub(crate) fn run(self) -> CliResult {
         self.log.start("warn", LogFormat::Human)?;
-        let data = self.data.clone().or_else(|| named_by(DATA_VARIABLE));
+        let data = self.data.clone().or_else(|| path_variable(DATA_VARIABLE));
         let data = data.map_or_else(default_data, Ok)?;
         let options = DevOptions {
             nodes: self.nodes,
@@ -117,7 +117,7 @@ async fn serve(options: DevOptions, k2v: Option<SocketAddr>, partitions: Option<
         return Ok(());
     };
     let cluster = started?;
-    say(introduction(&cluster, &options, &settings.front.region));
+    print_line(introduction(&cluster, &options, &settings.front.region));
     signals.then_stop(cluster.failure(), cluster.stop()).await
 }
 

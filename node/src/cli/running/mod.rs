@@ -1,4 +1,4 @@
-//! What the commands that run nodes have in common: the log, the runtime, the signals.
+//! The commands that run nodes, and the logging options and signal handling that they share.
 
 pub(crate) mod dev;
 pub(super) mod reload;
@@ -15,7 +15,7 @@ use trellis_storage::RowsError;
 use crate::cli::CliResult;
 pub(super) use crate::start::runtime::runtime;
 
-/// Options of the log.
+/// The logging options.
 #[derive(Debug, Args)]
 pub(super) struct LogOptions {
     /// The log filter, such as `info`, `warn` or `info,trellis_node::link=debug`.
@@ -27,21 +27,21 @@ pub(super) struct LogOptions {
 }
 
 impl LogOptions {
-    /// Starts logging as the command line says, or else as given.
+    /// Starts logging. The command-line options override `filter` and `format`.
     pub(super) fn start(&self, filter: &str, format: LogFormat) -> Result<(), BadFilter> {
         let filter = self.log.as_deref().unwrap_or(filter);
         logging::start(filter, self.log_format.unwrap_or(format))
     }
 }
 
-/// The signals that ask a process to end.
+/// The shutdown signals, SIGINT and SIGTERM.
 pub(super) struct Signals {
     interrupt: Signal,
     terminate: Signal,
 }
 
 impl Signals {
-    /// From now on these signals end nothing by themselves.
+    /// Installs the handlers. From now on, these signals no longer terminate the process.
     pub(super) fn listen() -> io::Result<Self> {
         Ok(Signals {
             interrupt: signal(SignalKind::interrupt())?,
@@ -49,7 +49,7 @@ impl Signals {
         })
     }
 
-    /// Waits for one of them.
+    /// Waits for either signal.
     async fn received(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}
@@ -66,8 +66,8 @@ impl Signals {
         }
     }
 
-    /// Waits for a signal or for `failure`, then runs `stop` to its end, unless another signal comes. After a failure the process
-    /// must exit with an error, so that its supervisor restarts it.
+    /// Waits for a signal or for `failure`, then runs `stop` to completion unless another signal arrives. After a
+    /// failure the process must exit with an error, so that its supervisor restarts it.
     pub(super) async fn then_stop(
         mut self,
         failure: impl Future<Output = RowsError>,

@@ -10,7 +10,7 @@ use trellis_env::{Env, boxed};
 use super::reload::Reloads;
 use super::{LogOptions, Signals, runtime};
 use crate::cli::CliResult;
-use crate::cli::terminal::asking::{CONFIG_VARIABLE, config_file};
+use crate::cli::terminal::admin::{CONFIG_VARIABLE, config_file};
 use crate::start::server;
 
 /// Run one node of a cluster.

@@ -1,13 +1,13 @@
 //! The replication section of `trellis status`: which replicas are incomplete, why, and the next step.
 
-use trellis_admin::status::copies::{CopiesState, CopiesStatus, LackStatus};
-use trellis_admin::{LinkState, NodeRole, NodeStatus, Shared, Status};
+use trellis_admin::status::copies::{CopiesState, CopiesStatus, NodeMissingData};
+use trellis_admin::{ClusterSetting, LinkState, NodeRole, NodeStatus, Status};
 use trellis_cluster::{LostObjects, Missing, Reason};
 
 use crate::cli::names::Names;
 use crate::cli::terminal::output::{amount, counted, short, span};
 
-/// So many characters are shown of the key of an object.
+/// The maximum number of characters that are shown of an object key.
 const KEY_CHARS: usize = 60;
 
 /// The state of replication. Partitions are counted as the layout counts them.
@@ -34,14 +34,14 @@ pub(super) fn copies(status: &Status, names: &Names<'_>, options: &str) -> Strin
             ),
         };
     }
-    // If a node is offline, it goes without saying that the others may have missed its writes.
+    // Do not report that other nodes may have missed the writes of a node that is already reported as offline.
     let is_away = |id: &String| {
         copies
             .lacks
             .iter()
             .any(|lack| lack.id == *id && lack.why == Reason::Away)
     };
-    let follows = |lack: &&LackStatus| !lack.cannot_reach.is_empty() && lack.cannot_reach.iter().all(is_away);
+    let follows = |lack: &&NodeMissingData| !lack.cannot_reach.is_empty() && lack.cannot_reach.iter().all(is_away);
     let lacks = copies.lacks.iter().filter(|lack| !follows(lack));
     let lacks: String = lacks.map(|lack| self::lack(lack, status, names, options)).collect();
     let lost = status
@@ -115,7 +115,7 @@ fn scrub(since_seconds_ago: Option<u64>) -> String {
 }
 
 /// The amount of missing data, as far as it is known.
-fn how_much(missing: &Missing) -> String {
+fn missing_amount(missing: &Missing) -> String {
     match (missing.at_least.is_nothing(), missing.at_most.is_nothing()) {
         (false, _) => format!(", at least {}", amount(&missing.at_least)),
         (true, false) => format!(", at most {}", amount(&missing.at_most)),
@@ -123,7 +123,7 @@ fn how_much(missing: &Missing) -> String {
     }
 }
 
-fn lack(lack: &LackStatus, status: &Status, names: &Names<'_>, options: &str) -> String {
+fn lack(lack: &NodeMissingData, status: &Status, names: &Names<'_>, options: &str) -> String {
     let (node, reason) = (short(&lack.id), lack.exactly());
     let cause = reason.description();
     let why = match reason {
@@ -151,7 +151,7 @@ fn lack(lack: &LackStatus, status: &Status, names: &Names<'_>, options: &str) ->
     // A replica that is only unverified is not known to be missing anything.
     let missing = match reason.is_only_unseen() {
         true => String::new(),
-        false => how_much(&lack.missing),
+        false => missing_amount(&lack.missing),
     };
     format!(
         "\n         {}, {}{missing}: {why}{}",
@@ -192,16 +192,18 @@ fn replacement(node: &str, options: &str) -> String {
 }
 
 /// The next step for an offline node. Replacement is suggested only after a long absence.
-fn away(lack: &LackStatus, nodes: &[NodeStatus], options: &str) -> String {
+fn away(lack: &NodeMissingData, nodes: &[NodeStatus], options: &str) -> String {
     let differs = nodes
         .iter()
         .find(|node| node.id == lack.id)
         .and_then(|node| node.differs);
     let copy = match differs {
-        Some(Shared::ClusterSecret) => Some(("cluster secret", "copy the file named by cluster_secret_file to it")),
-        Some(Shared::InitialLayout) => Some(("initial layout", "copy [initial_layout] to its configuration")),
-        Some(Shared::Version) => Some(("version", "install the same version of Trellis on it")),
-        Some(Shared::Clock) | None => None,
+        Some(ClusterSetting::ClusterSecret) => {
+            Some(("cluster secret", "copy the file named by cluster_secret_file to it"))
+        }
+        Some(ClusterSetting::InitialLayout) => Some(("initial layout", "copy [initial_layout] to its configuration")),
+        Some(ClusterSetting::Version) => Some(("version", "install the same version of Trellis on it")),
+        Some(ClusterSetting::Clock) | None => None,
     };
     if let Some((what, copy)) = copy {
         return format!("it has a different {what}; {copy}, and restart it");
@@ -244,8 +246,8 @@ mod tests {
     }
 
     #[test]
-    fn a_reason_is_said_in_old_words_and_in_exact_ones() {
-        let read = |lack: serde_json::Value| serde_json::from_value::<LackStatus>(lack).unwrap();
+    fn exact_reason_falls_back_to_one_of_the_first_release() {
+        let read = |lack: serde_json::Value| serde_json::from_value::<NodeMissingData>(lack).unwrap();
         let mut lack = lacking("comparing", None, false);
         assert_eq!(read(lack.clone()).exactly(), Reason::Comparing);
         lack["reason"] = "disk-full".into();
@@ -274,12 +276,12 @@ mod tests {
         }
     }
 
-    /// What node `a` says that serves.
-    fn said(nodes: &[serde_json::Value], lacks: &[serde_json::Value]) -> String {
-        said_with(nodes, lacks, &serde_json::Value::Null)
+    /// The output for node `a`, which is serving.
+    fn output(nodes: &[serde_json::Value], lacks: &[serde_json::Value]) -> String {
+        output_with(nodes, lacks, &serde_json::Value::Null)
     }
 
-    fn said_with(nodes: &[serde_json::Value], lacks: &[serde_json::Value], lost: &serde_json::Value) -> String {
+    fn output_with(nodes: &[serde_json::Value], lacks: &[serde_json::Value], lost: &serde_json::Value) -> String {
         // The rows of partitions 0 to 2, and the blocks of partitions 0 and 1.
         let below = [(0, "rows"), (1, "rows"), (2, "rows"), (4, "blocks"), (5, "blocks")];
         let below = below.map(|(partition, holds)| json!({"partition": partition, "holds": holds, "replicas": lacks}));
@@ -300,16 +302,16 @@ mod tests {
             },
             "lost": lost,
         });
-        // A node of an earlier version does not say more.
+        // This status has only the fields that a node of an earlier version reports.
         let status: Status = serde_json::from_value(status).unwrap();
         assert_eq!(status.health.state, HealthState::Well);
         copies(&status, &Names::of(&status.nodes), " --data here")
     }
 
     #[test]
-    fn a_node_is_replaced_only_when_nobody_expects_it_back() {
+    fn replacement_is_suggested_only_after_a_long_absence() {
         let nodes = ["this-node", "lost", "connected"].map(|state| node(&state[..1], state, None));
-        let soon = said(&nodes, &[lacking("away", Some(7), false)]);
+        let soon = output(&nodes, &[lacking("away", Some(7), false)]);
         assert!(
             soon.contains("has not responded for 7 s; start it") && !soon.contains("replace"),
             "{soon}"
@@ -318,7 +320,7 @@ mod tests {
             soon.contains("3 of 4 partitions") && soon.contains("b, 3 partitions"),
             "{soon}"
         );
-        let late = said(&nodes, &[lacking("away", Some(7_200), true)]);
+        let late = output(&nodes, &[lacking("away", Some(7_200), true)]);
         assert!(
             late.contains("start it") && late.contains("trellis join LINE --replace b"),
             "{late}"
@@ -326,43 +328,43 @@ mod tests {
     }
 
     #[test]
-    fn who_has_another_secret_is_to_copy_it_and_who_reaches_nobody_looks_at_itself() {
+    fn wrong_secret_or_isolation_does_not_suggest_replacement() {
         let away = [lacking("away", Some(7_200), true)];
         let other = [
             node("a", "this-node", None),
             node("b", "failing", Some("cluster-secret")),
             node("c", "connected", None),
         ];
-        let said_of_other = said(&other, &away);
+        let other_output = output(&other, &away);
         assert!(
-            said_of_other.contains("a different cluster secret") && !said_of_other.contains("replace"),
-            "{said_of_other}"
+            other_output.contains("a different cluster secret") && !other_output.contains("replace"),
+            "{other_output}"
         );
         let alone = [
             node("a", "this-node", None),
             node("b", "lost", None),
             node("c", "failing", None),
         ];
-        let said_alone = said(&alone, &away);
+        let isolated_output = output(&alone, &away);
         assert!(
-            said_alone.contains("cannot reach any other node") && !said_alone.contains("replace"),
-            "{said_alone}"
+            isolated_output.contains("cannot reach any other node") && !isolated_output.contains("replace"),
+            "{isolated_output}"
         );
     }
 
     #[test]
-    fn who_has_just_started_is_not_said_to_lack_anything() {
+    fn starting_node_is_not_reported_as_under_replicated() {
         let nodes = [node("a", "this-node", None), node("b", "connected", None)];
-        let said = said(&nodes, &[lacking("starting", None, false)]);
-        assert_eq!(said, "starting: 1 of 4 partitions verified");
+        let output = output(&nodes, &[lacking("starting", None, false)]);
+        assert_eq!(output, "starting: 1 of 4 partitions verified");
     }
 
     #[test]
-    fn objects_whose_blocks_are_lost_are_named_and_what_to_do() {
+    fn objects_with_lost_blocks_are_listed_with_the_next_step() {
         let nodes = [node("a", "this-node", None), node("b", "connected", None)];
         let object = |key: &str| json!({"bucket": "photos", "key": key, "upload_id": null, "parts": []});
         let lost = json!({"objects": [object("cat.jpg"), object("dog.jpg")], "more": 3});
-        let said = said_with(&nodes, &[lacking("lost", None, false)], &lost);
+        let output = output_with(&nodes, &[lacking("lost", None, false)], &lost);
         for words in [
             "object \"cat.jpg\" in bucket \"photos\"",
             "object \"dog.jpg\"",
@@ -370,7 +372,7 @@ mod tests {
             "restore them from a backup, or delete them",
             "trellis repair lost --data here",
         ] {
-            assert!(said.contains(words), "no {words:?} in: {said}");
+            assert!(output.contains(words), "no {words:?} in: {output}");
         }
     }
 }

@@ -1,12 +1,12 @@
-//! The disks of all nodes.
+//! The table of disks in `trellis status`.
 
-use trellis_admin::{DisksTold, NodeDisks};
-use trellis_cluster::{DiskSeen, DiskState};
+use trellis_admin::{DiskReportState, NodeDisks};
+use trellis_cluster::{DiskReport, DiskState};
 
 use crate::cli::names::Names;
 use crate::cli::terminal::output::{amount, bytes, table};
 
-/// A row for each disk, or for a node that does not tell of any.
+/// One row for each disk, and one for each node that reports no disks.
 pub(super) fn table_of(nodes: &[NodeDisks], names: &Names<'_>) -> String {
     let rows = nodes.iter().flat_map(|node| rows(node, names.name(&node.id)));
     table(
@@ -18,29 +18,29 @@ pub(super) fn table_of(nodes: &[NodeDisks], names: &Names<'_>) -> String {
 fn rows(node: &NodeDisks, name: &str) -> Vec<[String; 6]> {
     let none = || "-".to_owned();
     let silent = match node.told {
-        DisksTold::Told => None,
-        DisksTold::OlderVersion => Some("not reported by this version"),
-        DisksTold::NoAnswer => Some("NO RESPONSE"),
+        DiskReportState::Told => None,
+        DiskReportState::OlderVersion => Some("not reported by this version"),
+        DiskReportState::NoAnswer => Some("NO RESPONSE"),
     };
     if let Some(why) = silent {
         return vec![[name.to_owned(), none(), none(), none(), why.to_owned(), waiting(node)]];
     }
     let size = |size: Option<u64>| size.map_or_else(none, bytes);
-    let row = |(number, disk): (usize, &DiskSeen)| {
+    let row = |(number, disk): (usize, &DiskReport)| {
         [
             name.to_owned(),
             disk.folder.clone(),
             size(disk.size_bytes),
             size(disk.free_bytes),
             state(disk),
-            // It is said of the node, not of each disk.
+            // This figure applies to the node, so only its first disk shows it.
             if number == 0 { waiting(node) } else { none() },
         ]
     };
     node.disks.iter().enumerate().map(row).collect()
 }
 
-fn state(disk: &DiskSeen) -> String {
+fn state(disk: &DiskReport) -> String {
     let state = match disk.state {
         DiskState::InUse => "in use",
         DiskState::NearlyFull => "NEARLY FULL: only reads and deletes",

@@ -11,13 +11,13 @@ use std::path::Path;
 use clap::Args;
 use trellis_admin::layout::Transition;
 use trellis_admin::{
-    self as admin, Assessment, BlockFolderStatus, HealthState, LayoutStatus, LinkState, NoRole, NodeRole, NodeStatus,
-    Overall, StorageStatus, Verdict, elsewhere,
+    self as admin, Assessment, BlockFolderStatus, HealthState, LayoutStatus, LegacyVerdict, LinkState, NoRole,
+    NodeRole, NodeStatus, StorageStatus, Verdict, describe_address_conflict,
 };
-use trellis_storage::{FolderState, Taking};
+use trellis_storage::{FolderState, WriteAdmission};
 
 use super::names::Names;
-use super::terminal::asking::Asking;
+use super::terminal::admin::AdminArgs;
 use super::terminal::output::{Exit, bytes, counted, quoted, short, span, table};
 use super::{CliResult, shards};
 
@@ -39,31 +39,31 @@ Exit codes:
 With --json the exit code is 0 whenever the node responds, and `overall.state` contains the verdict.")]
 pub(super) struct Status {
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
-/// Something is missing or needs somebody.
-const AILING: u8 = 3;
-/// The node does not serve.
-const NOT_SERVING: u8 = 4;
+/// The exit code for a degraded cluster.
+const EXIT_DEGRADED: u8 = 3;
+/// The exit code for a node that cannot serve requests.
+const EXIT_UNAVAILABLE: u8 = 4;
 
 impl Status {
     pub(super) fn run(self) -> CliResult {
-        let asking = self.asking;
-        asking.ask(async |mut node| {
+        let admin = self.admin;
+        admin.with_node(async |mut node| {
             let status: admin::Status = node.get("/v1/status").await?;
-            asking.print(&status, |status| for_people(status, &asking.options()))?;
-            match Overall::of(&status) {
-                _ if asking.is_json() => Ok(()),
-                Overall::Well => Ok(()),
-                Overall::Ailing => Err(Exit(AILING).into()),
-                Overall::NotServing => Err(Exit(NOT_SERVING).into()),
+            admin.print(&status, |status| to_text(status, &admin.options()))?;
+            match LegacyVerdict::of(&status) {
+                _ if admin.is_json() => Ok(()),
+                LegacyVerdict::Well => Ok(()),
+                LegacyVerdict::Ailing => Err(Exit(EXIT_DEGRADED).into()),
+                LegacyVerdict::NotServing => Err(Exit(EXIT_UNAVAILABLE).into()),
             }
         })
     }
 }
 
-fn for_people(status: &admin::Status, options: &str) -> String {
+fn to_text(status: &admin::Status, options: &str) -> String {
     let (layout, storage) = (&status.layout, &status.storage);
     let names = Names::of(&status.nodes);
     let writable = storage.free_bytes.saturating_sub(storage.min_free_bytes);
@@ -72,9 +72,9 @@ fn for_people(status: &admin::Status, options: &str) -> String {
         Some(me) => format!("in zone {}", me.zone),
         None => "without a role".to_owned(),
     };
-    // What makes it unwell comes first: perhaps it can never have a role again.
-    let is_well = status.health.state == HealthState::Well;
-    let next = me.filter(|_| is_well).and_then(|me| without_role(me, options));
+    // Suggest a role only for a healthy node, because an unhealthy one may never be able to have a role again.
+    let is_healthy = status.health.state == HealthState::Well;
+    let next = me.filter(|_| is_healthy).and_then(|me| without_role(me, options));
     let rows = status.nodes.iter().map(node_row);
     let nodes = table(
         [
@@ -170,7 +170,7 @@ fn health(overall: &Assessment) -> String {
     text
 }
 
-/// What waits for nodes that are not upgraded yet.
+/// Lists the nodes that must be upgraded before newer features can be used.
 fn upgrade(older_nodes: &[String]) -> String {
     match older_nodes {
         [] => String::new(),
@@ -182,10 +182,10 @@ fn upgrade(older_nodes: &[String]) -> String {
     }
 }
 
-/// What is left to do for the newest layout.
+/// The remaining work of the migration to the newest layout.
 fn moving(layout: &LayoutStatus, names: &Names<'_>, options: &str) -> String {
     let left = match &layout.transition {
-        // The first version does not say more than the numbers.
+        // The first release reports only the layout versions, and not the state of the transition.
         Transition::Done if layout.oldest_active == layout.version => return String::new(),
         Transition::Done | Transition::Moving => format!("migrating from layout {}", layout.oldest_active),
         // A partition replica has two shares: its rows and its blocks.
@@ -201,7 +201,7 @@ fn moving(layout: &LayoutStatus, names: &Names<'_>, options: &str) -> String {
     format!("; {left} (`trellis layout history{options}`)")
 }
 
-/// A line for each disk; a folder of which nothing was said, and that is as it should be, needs none.
+/// The line for a block directory. It is omitted if the directory is in use and has no configured capacity.
 fn block_folder(folder: &BlockFolderStatus, status: &admin::Status) -> String {
     let data = &status.data_folder;
     if folder.capacity_bytes.is_none() && folder.how == FolderState::InUse {
@@ -236,12 +236,12 @@ fn block_folder(folder: &BlockFolderStatus, status: &admin::Status) -> String {
     )
 }
 
-/// What comes back of what was deleted, and what that means for a disk that is full.
+/// The space that will be reclaimed from deleted data, and when a full disk will accept writes again.
 fn returning(storage: &StorageStatus) -> String {
     if is_unwritable(storage) {
         return String::new();
     }
-    let is_full = storage.taking != Taking::Everything;
+    let is_full = storage.taking != WriteAdmission::Everything;
     let Some(space) = storage.returning else {
         return match is_full {
             true => "\n         new data is rejected until you delete data or add capacity".to_owned(),
@@ -262,15 +262,15 @@ fn returning(storage: &StorageStatus) -> String {
 
 /// Whether writes are rejected although there is free space, for example on a read-only file system.
 fn is_unwritable(storage: &StorageStatus) -> bool {
-    storage.taking == Taking::Nothing && storage.free_bytes > storage.min_free_bytes
+    storage.taking == WriteAdmission::Nothing && storage.free_bytes > storage.min_free_bytes
 }
 
 fn taking(storage: &StorageStatus) -> &'static str {
     match storage.taking {
         _ if is_unwritable(storage) => "NOT WRITABLE: only reads",
-        Taking::Everything => "accepting writes",
-        Taking::Upkeep => "NEARLY FULL: only reads and deletes",
-        Taking::Nothing => "FULL: only reads",
+        WriteAdmission::Everything => "accepting writes",
+        WriteAdmission::Upkeep => "NEARLY FULL: only reads and deletes",
+        WriteAdmission::Nothing => "FULL: only reads",
     }
 }
 
@@ -291,7 +291,7 @@ fn node_row(node: &NodeStatus) -> [String; 8] {
     ]
 }
 
-/// Who has no part in the layout is missed by nobody.
+/// The state of the connection to a node. A lost connection is highlighted only if the node has a role.
 pub(super) fn state(node: &NodeStatus) -> &'static str {
     let is_missed = matches!(node.role, NodeRole::Storage | NodeRole::Gateway);
     match node.state {
@@ -306,7 +306,7 @@ pub(super) fn state(node: &NodeStatus) -> &'static str {
 }
 
 fn problem(node: &NodeStatus, nodes: &[NodeStatus], names: &Names<'_>, options: &str) -> Option<String> {
-    if let Some(elsewhere) = elsewhere(node, nodes, options) {
+    if let Some(elsewhere) = describe_address_conflict(node, nodes, options) {
         return Some(format!("\n{elsewhere}"));
     }
     let (id, problem) = (short(&node.id), node.problem.as_ref()?);
@@ -321,20 +321,20 @@ fn problem(node: &NodeStatus, nodes: &[NodeStatus], names: &Names<'_>, options: 
     Some(format!("\n{}: {problem}{next}", names.with_id(&node.id)))
 }
 
-/// What it means that a node has no role, and what to do next.
+/// Explains why a node has no role, and the next step.
 fn without_role(node: &NodeStatus, options: &str) -> Option<String> {
     Some(node.no_role?.advice(short(&node.id), options))
 }
 
 #[cfg(test)]
 mod tests {
-    use trellis_admin::status::ReturningSpace;
+    use trellis_admin::status::ReclaimableSpace;
 
     use super::*;
 
     #[test]
-    fn a_layout_is_not_called_done_before_everything_is_copied() {
-        let said = |transition| {
+    fn layout_is_shown_as_migrating_until_all_data_is_copied() {
+        let output = |transition| {
             let layout = LayoutStatus {
                 transition,
                 ..LayoutStatus::default()
@@ -342,15 +342,15 @@ mod tests {
             moving(&layout, &Names::of(&[]), "")
         };
         let nodes = vec!["0123abcd".to_owned()];
-        assert_eq!(said(Transition::Done), "");
-        assert!(said(Transition::Copying { shares: 2 }).contains("1 partition replica left to copy"));
-        assert!(said(Transition::Waiting { nodes }).contains("waiting for 0123abcd"));
-        assert!(said(Transition::Moving).contains("migrating"));
+        assert_eq!(output(Transition::Done), "");
+        assert!(output(Transition::Copying { shares: 2 }).contains("1 partition replica left to copy"));
+        assert!(output(Transition::Waiting { nodes }).contains("waiting for 0123abcd"));
+        assert!(output(Transition::Moving).contains("migrating"));
     }
 
     #[test]
-    fn a_full_disk_is_said_to_take_data_again_and_when() {
-        let said = |writes_in_s| {
+    fn full_disk_shows_when_it_will_accept_writes_again() {
+        let output = |writes_in_s| {
             returning(&StorageStatus {
                 start_counter: 1,
                 commit_counter: 1,
@@ -360,16 +360,16 @@ mod tests {
                 block_folders: Vec::new(),
                 free_bytes: 0,
                 min_free_bytes: 1,
-                taking: Taking::Upkeep,
-                returning: Some(ReturningSpace {
+                taking: WriteAdmission::Upkeep,
+                returning: Some(ReclaimableSpace {
                     bytes: 5_000_000,
                     all_in_s: 90,
                     writes_in_s,
                 }),
             })
         };
-        let soon = said(Some(45));
+        let soon = output(Some(45));
         assert!(soon.contains("new data will be accepted in about 45 s"), "{soon}");
-        assert!(said(None).contains("that is not enough for new data"));
+        assert!(output(None).contains("that is not enough for new data"));
     }
 }

@@ -1,10 +1,10 @@
-//! Unfinished uploads, in a line of `trellis status`.
+//! The line of `trellis status` about incomplete multipart uploads.
 
 use trellis_admin::UploadsStatus;
 
 use crate::cli::terminal::output::{bytes, span};
 
-/// What they hold.
+/// Formats the number, size and age of the uploads.
 pub(super) fn uploads(seen: Option<&UploadsStatus>) -> String {
     let Some(seen) = seen else {
         return "not counted yet; the first count runs a minute after the node starts".to_owned();
@@ -26,7 +26,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_uploads_hold_is_said_in_a_line() {
+    fn incomplete_uploads_are_summarised_in_one_line() {
         let none = UploadsStatus {
             unfinished: 0,
             bytes: 0,

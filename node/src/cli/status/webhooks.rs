@@ -2,7 +2,7 @@
 
 use trellis_cluster::events::WebhookStatus;
 
-use crate::cli::terminal::output::{counted, moment};
+use crate::cli::terminal::output::{counted, utc_time};
 
 /// One or two lines for each webhook.
 pub(super) fn webhooks(seen: &[WebhookStatus]) -> String {
@@ -14,7 +14,7 @@ fn webhook(seen: &WebhookStatus) -> String {
     let buckets = |count| counted(count, "bucket", "buckets");
     let mut parts = vec![match (seen.waiting, seen.waiting_since_ms) {
         (0, _) => "no events queued".to_owned(),
-        (count, Some(since_ms)) => format!("{} queued, the oldest from {}", events(count), moment(since_ms)),
+        (count, Some(since_ms)) => format!("{} queued, the oldest from {}", events(count), utc_time(since_ms)),
         (count, None) => format!("{} queued", events(count)),
     }];
     if seen.full_buckets > 0 {
@@ -37,7 +37,7 @@ fn webhook(seen: &WebhookStatus) -> String {
                 0 => String::new(),
                 others => format!(" (and for {})", counted(others, "other bucket", "other buckets")),
             };
-            let since = moment(since_ms);
+            let since = utc_time(since_ms);
             format!("\n         delivery failing{bucket} since {since}{others}: {problem}; see `trellis webhook list`")
         }
         _ => String::new(),
@@ -72,7 +72,7 @@ mod tests {
             dropped: 1,
             ..well
         };
-        let said = webhooks(&[dead]);
+        let output = webhooks(&[dead]);
         for part in [
             "3 events queued, the oldest from 1970",
             "FULL",
@@ -82,7 +82,7 @@ mod tests {
             "2 other buckets",
             "the webhook returned 500",
         ] {
-            assert!(said.contains(part), "{said}");
+            assert!(output.contains(part), "{output}");
         }
     }
 }

@@ -1,12 +1,12 @@
-//! What takes a while on the nodes: how far it is, and how much longer.
+//! The lines of `trellis status` about long-running background work.
 
 use trellis_admin::NodeWork;
-use trellis_cluster::WorkSeen;
+use trellis_cluster::WorkProgress;
 
 use crate::cli::names::Names;
 use crate::cli::terminal::output::{bytes, percent, span};
 
-/// A line for each; nothing where there is none.
+/// One line for each busy worker, with its progress and the time left.
 pub(super) fn work(nodes: &[NodeWork], names: &Names<'_>) -> String {
     let lines = nodes
         .iter()
@@ -20,7 +20,7 @@ pub(super) fn work(nodes: &[NodeWork], names: &Names<'_>) -> String {
     text
 }
 
-fn line(node: &str, work: &WorkSeen) -> String {
+fn line(node: &str, work: &WorkProgress) -> String {
     // Workers count the rows and the blocks of a partition separately, which would contradict the layout's figure.
     let steps = match work.unit.as_str() {
         "partitions" => String::new(),
@@ -32,14 +32,14 @@ fn line(node: &str, work: &WorkSeen) -> String {
     };
     format!(
         "{node}: {} {}{steps}{rate}, about {} left",
-        what(&work.worker),
+        worker_description(&work.worker),
         percent(work.steps_done, work.steps.max(1)),
         span(work.seconds_left)
     )
 }
 
-/// In words; later versions may have workers that this one does not know.
-fn what(worker: &str) -> &str {
+/// Describes a worker. An unknown name, which a later version may report, is returned unchanged.
+fn worker_description(worker: &str) -> &str {
     match worker {
         "comparison" => "anti-entropy repair",
         "collector" => "garbage collection",
@@ -54,8 +54,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_work_has_a_line_with_the_time_left() {
-        let scrub = WorkSeen {
+    fn each_busy_worker_has_a_line_with_the_time_left() {
+        let scrub = WorkProgress {
             worker: "scrub".to_owned(),
             unit: "blocks".to_owned(),
             steps: 40,
@@ -63,7 +63,7 @@ mod tests {
             bytes_per_s: 2048,
             seconds_left: 90,
         };
-        let later = WorkSeen {
+        let later = WorkProgress {
             worker: "mowing".to_owned(),
             bytes_per_s: 0,
             ..scrub.clone()

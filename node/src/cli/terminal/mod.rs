@@ -1,6 +1,6 @@
-//! What people see in a terminal, and what the commands have in common that ask a running node.
+//! Terminal output, prompts and progress, and the options that are shared by the commands which query a running node.
 
-pub(crate) mod asking;
+pub(crate) mod admin;
 pub(crate) mod confirm;
 pub(crate) mod output;
 pub(crate) mod progress;

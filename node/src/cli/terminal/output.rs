@@ -1,4 +1,4 @@
-//! How results and errors are written.
+//! Formats and prints results and errors.
 
 use std::error::Error;
 use std::fmt::Display;
@@ -12,33 +12,34 @@ use trellis_cluster::Amount;
 
 use crate::cli::CliResult;
 
-/// A command did what it should, and what it found is said by its exit code.
+/// Exits with this code and no error message, for a command that reports its result in the exit code.
 #[derive(Debug, thiserror::Error)]
 #[error("exit code {0}")]
 pub(crate) struct Exit(pub(crate) u8);
 
-/// Writes to the standard output. Nobody may listen there any more, as in `trellis status | head -1`.
-pub(crate) fn say(text: impl Display) {
+/// Prints a line to standard output. Errors are ignored, because the pipe may be closed, as in `trellis status | head
+/// -1`.
+pub(crate) fn print_line(text: impl Display) {
     let mut out = io::stdout().lock();
     let _ = writeln!(out, "{text}").and_then(|()| out.flush());
 }
 
-/// Says what came of a command: as JSON if asked to, or else for people.
-pub(crate) fn print(as_json: bool, value: &impl Serialize, for_people: impl FnOnce() -> String) -> CliResult {
-    say(match as_json {
+/// Prints the result of a command, as JSON or as human-readable text.
+pub(crate) fn print(as_json: bool, value: &impl Serialize, to_text: impl FnOnce() -> String) -> CliResult {
+    print_line(match as_json {
         true => serde_json::to_string_pretty(value)?,
-        false => for_people(),
+        false => to_text(),
     });
     Ok(())
 }
 
-/// Writes what people should know beside the result, where scripts do not read it, to the standard error.
+/// Prints a message to standard error, so that it stays out of the output that scripts read.
 pub(crate) fn note(text: impl Display) {
     let _ = writeln!(io::stderr(), "{text}");
 }
 
-/// Writes an error and what caused it, unless it says so itself, to the standard error.
-pub(crate) fn say_error(error: &(dyn Error + 'static)) {
+/// Prints an error to standard error, followed by those of its causes that its message does not include.
+pub(crate) fn print_error(error: &(dyn Error + 'static)) {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(inner) = cause {
@@ -51,7 +52,7 @@ pub(crate) fn say_error(error: &(dyn Error + 'static)) {
     let _ = writeln!(io::stderr(), "error: {}", text.trim_end());
 }
 
-/// A path as a shell takes it.
+/// Quotes a path for a shell, if necessary.
 pub(crate) fn quoted(path: &Path) -> String {
     let text = path.display().to_string();
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+@%,:=".contains(c);
@@ -61,7 +62,7 @@ pub(crate) fn quoted(path: &Path) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
 }
 
-/// Rows below a header, in columns.
+/// Formats a header and rows in aligned columns.
 pub(crate) fn table<const N: usize>(header: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
     let mut lines = vec![header.map(str::to_owned)];
     lines.extend(rows);
@@ -74,7 +75,7 @@ pub(crate) fn table<const N: usize>(header: [&str; N], rows: impl IntoIterator<I
     aligned.collect::<Vec<_>>().join("\n")
 }
 
-/// A size for people.
+/// Formats a size in binary units.
 pub(crate) fn bytes(count: u64) -> String {
     const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
     if count < 1024 {
@@ -89,7 +90,7 @@ pub(crate) fn bytes(count: u64) -> String {
     format!("{}.{} {}", tenths / 10, tenths % 10, UNITS[unit])
 }
 
-/// How much there is, for people.
+/// Formats a number of rows and blocks, with their size.
 pub(crate) fn amount(amount: &Amount) -> String {
     let counted = [(amount.rows, "row"), (amount.blocks, "block")];
     let counted = counted.iter().filter(|(count, _)| *count > 0);
@@ -98,22 +99,22 @@ pub(crate) fn amount(amount: &Amount) -> String {
         .collect();
     match (counted.is_empty(), amount.bytes) {
         (true, 0) => "nothing".to_owned(),
-        // Rows can be longer elsewhere, and as many.
+        // Two replicas can have the same number of rows, but of different sizes.
         (true, more) => bytes(more),
         (false, _) => format!("{} ({})", counted.join(" and "), bytes(amount.bytes)),
     }
 }
 
-/// A moment for people: UTC, to the second.
-pub(crate) fn moment(unix_ms: u64) -> String {
+/// Formats a time in UTC, to the second.
+pub(crate) fn utc_time(unix_ms: u64) -> String {
     let seconds = i64::try_from(unix_ms / 1000).unwrap_or(i64::MAX);
     let form = format_description!("[year]-[month]-[day] [hour]:[minute]:[second]Z");
-    let moment = OffsetDateTime::from_unix_timestamp(seconds).ok();
-    let text = moment.and_then(|moment| moment.format(form).ok());
+    let utc_time = OffsetDateTime::from_unix_timestamp(seconds).ok();
+    let text = utc_time.and_then(|utc_time| utc_time.format(form).ok());
     text.unwrap_or_else(|| format!("{unix_ms} ms after 1970"))
 }
 
-/// A span of time for people.
+/// Formats a duration in its two largest units.
 pub(crate) fn span(seconds: u64) -> String {
     let (minutes, hours, days) = (seconds / 60, seconds / 3600, seconds / 86_400);
     match (days, hours, minutes) {
@@ -124,7 +125,7 @@ pub(crate) fn span(seconds: u64) -> String {
     }
 }
 
-/// Enough of an id to tell nodes apart.
+/// The length of an ID prefix that is sufficient to distinguish nodes.
 const ID_DIGITS: usize = 16;
 
 pub(crate) fn short(id: &str) -> &str {
@@ -136,7 +137,7 @@ pub(crate) fn percent(done: u64, all: u64) -> String {
     format!("{}%", (u128::from(done) * 100).checked_div(all.into()).unwrap_or(100))
 }
 
-/// A number and what it counts.
+/// Formats a count with the singular or the plural of a noun.
 pub(crate) fn counted(count: u64, one: &str, more: &str) -> String {
     match count {
         1 => format!("1 {one}"),
@@ -149,19 +150,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_shell_takes_a_quoted_path_for_one_word() {
+    fn quoted_path_is_one_shell_word() {
         assert_eq!(quoted(Path::new("/var/lib/trellis-1")), "/var/lib/trellis-1");
         assert_eq!(quoted(Path::new("/my data")), "'/my data'");
         assert_eq!(quoted(Path::new("it's")), r"'it'\''s'");
     }
 
     #[test]
-    fn numbers_are_written_for_people() {
+    fn sizes_times_and_percentages_are_human_readable() {
         assert_eq!(bytes(1023), "1023 B");
         assert_eq!(bytes(1024), "1.0 KiB");
         assert_eq!(bytes(1536 << 20), "1.5 GiB");
         assert_eq!(bytes(u64::MAX), "15.9 EiB");
-        assert_eq!(moment(1_735_689_600_999), "2025-01-01 00:00:00Z");
+        assert_eq!(utc_time(1_735_689_600_999), "2025-01-01 00:00:00Z");
         assert_eq!([percent(1535, 1536), percent(0, 0)], ["99%", "100%"]);
         assert_eq!(span(59), "59 s");
         assert_eq!(span(3 * 3600 + 61), "3 h 1 min");
@@ -169,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn what_there_is_none_of_is_left_out() {
+    fn amount_omits_zero_counts() {
         let of = |rows, blocks, bytes| amount(&Amount { rows, blocks, bytes });
         assert_eq!(of(0, 0, 0), "nothing");
         assert_eq!(of(0, 0, 512), "512 B");

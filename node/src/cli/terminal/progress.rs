@@ -1,4 +1,4 @@
-//! What a person sees who waits: one line that changes where the standard error is a terminal, or else a line now and then.
+//! Shows progress on standard error: as one updating line on a terminal, and otherwise as an occasional new line.
 
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
@@ -7,14 +7,14 @@ use trellis_cluster::Amount;
 
 use super::output::{bytes, span};
 
-/// How often what is waited for is asked.
+/// The interval between two polls of a node.
 pub(crate) const POLL: Duration = Duration::from_millis(500);
-/// One in so many answers is written where lines stay: every 10 s.
+/// Without a terminal, a line is printed once per this many polls, which is every 10 seconds.
 const LINE_EVERY_POLLS: u64 = 20;
-/// Characters of a full bar.
+/// The width of the progress bar, in characters.
 const BAR: u64 = 24;
 
-/// Where progress is shown. A line that changes is wiped at the end.
+/// A progress display. On a terminal, its line is erased when it is dropped.
 pub(crate) struct Progress {
     place: Sink,
     width: usize,
@@ -27,13 +27,13 @@ enum Sink {
     Log,
 }
 
-/// How far something is.
+/// The progress of a task.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct HowFar<'a> {
+pub(crate) struct Step<'a> {
     pub(crate) done: u64,
-    /// 0 if that is not known.
+    /// The total number of steps, or 0 if it is unknown.
     pub(crate) of: u64,
-    /// What is counted.
+    /// The unit of the steps.
     pub(crate) what: &'a str,
     pub(crate) copied: Amount,
     pub(crate) bytes_per_s: u64,
@@ -53,8 +53,8 @@ impl Progress {
         }
     }
 
-    /// Nobody may look any more.
-    pub(crate) fn show(&mut self, step: &HowFar<'_>) {
+    /// Updates the display. Write errors are ignored.
+    pub(crate) fn show(&mut self, step: &Step<'_>) {
         self.show_text(&line(step));
     }
 
@@ -86,8 +86,8 @@ impl Drop for Progress {
     }
 }
 
-fn line(step: &HowFar<'_>) -> String {
-    let HowFar {
+fn line(step: &Step<'_>) -> String {
+    let Step {
         done,
         of,
         what,
@@ -120,8 +120,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_says_how_far_how_fast_and_how_long() {
-        let step = HowFar {
+    fn line_shows_progress_rate_and_time_left() {
+        let step = Step {
             done: 3,
             of: 12,
             what: "partitions",
@@ -131,16 +131,16 @@ mod tests {
         };
         let expected = "[######..................] 3 of 12 partitions, 2.0 KiB, 1.0 KiB/s, about 1 min 1 s left";
         assert_eq!(line(&step), expected);
-        let unknown = HowFar {
+        let unknown = Step {
             done: 7,
             what: "blocks",
-            ..HowFar::default()
+            ..Step::default()
         };
         assert_eq!(line(&unknown), "7 blocks");
-        let over = HowFar { done: 9, of: 8, ..step };
+        let over = Step { done: 9, of: 8, ..step };
         assert!(
             line(&over).starts_with("[########################] 9 of 8"),
-            "what was counted may have changed"
+            "progress can exceed an outdated total"
         );
     }
 }

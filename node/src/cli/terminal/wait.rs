@@ -10,9 +10,9 @@ use trellis_admin::{Client, ClientError, Status};
 use trellis_cluster::Amount;
 use trellis_env::Env;
 
-use super::asking::{Asking, seconds};
+use super::admin::{AdminArgs, seconds};
 use super::output::{Exit, note, print, span};
-use super::progress::{HowFar, POLL, Progress};
+use super::progress::{POLL, Progress, Step};
 use crate::cli::CliResult;
 
 /// Wait until all replicas are in sync. Use this in scripts that restart or change one node at a time.
@@ -35,49 +35,49 @@ pub(crate) struct Wait {
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = seconds)]
     timeout: u64,
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
-/// The time is over, and something is missing.
-const MISSING: u8 = 3;
+/// The exit code if the timeout expires before all replicas are in sync.
+const EXIT_TIMEOUT: u8 = 3;
 
-/// What came of waiting.
+/// The output of `--json`.
 #[derive(Debug, Serialize)]
-struct Waited {
-    /// Whether every copy is where it should be.
+struct WaitOutput {
+    /// Whether all replicas are in sync.
     full: bool,
-    /// Since the command began.
+    /// The time since the command started.
     seconds: u64,
-    /// Partitions with fewer copies that are known to be whole than there should be.
+    /// The number of partitions that have too few replicas which are known to be in sync.
     partitions_below: u64,
-    /// What copies lack at most.
+    /// An upper bound on the data that replicas are missing.
     missing_bytes: u64,
 }
 
 impl Wait {
     pub(crate) fn run(self) -> CliResult {
-        let folder = self.asking.folder()?;
+        let folder = self.admin.folder()?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime.block_on(async {
-            let (clock, most) = (Env::real().clock, Duration::from_secs(self.timeout));
-            let began = clock.monotonic();
+            let (clock, timeout) = (Env::real().clock, Duration::from_secs(self.timeout));
+            let started = clock.monotonic();
             let mut progress = Progress::new();
             loop {
-                let asked = async { Client::connect(&folder).await?.get::<Status>("/v1/status").await };
-                let asked = asked.await;
-                let took = clock.monotonic().saturating_sub(began);
-                let is_over = took >= most;
-                match asked {
+                let response = async { Client::connect(&folder).await?.get::<Status>("/v1/status").await };
+                let response = response.await;
+                let elapsed = clock.monotonic().saturating_sub(started);
+                let is_expired = elapsed >= timeout;
+                match response {
                     Ok(status) => {
                         let is_full = is_full(&status);
-                        if is_full || is_over {
+                        if is_full || is_expired {
                             drop(progress);
-                            return self.end(&status, is_full, took);
+                            return self.end(&status, is_full, elapsed);
                         }
                         progress.show(&step(&status));
                     }
-                    // It may be about to start.
-                    Err(ClientError::NotRunning { .. } | ClientError::NoAnswer { .. }) if !is_over => {}
+                    // The node may still be starting.
+                    Err(ClientError::NotRunning { .. } | ClientError::NoAnswer { .. }) if !is_expired => {}
                     Err(error) => return Err(error.into()),
                 }
                 tokio::time::sleep(POLL).await;
@@ -85,15 +85,15 @@ impl Wait {
         })
     }
 
-    fn end(&self, status: &Status, full: bool, took: Duration) -> CliResult {
+    fn end(&self, status: &Status, full: bool, elapsed: Duration) -> CliResult {
         let copies = &status.copies;
-        let waited = Waited {
+        let waited = WaitOutput {
             full,
-            seconds: took.as_secs(),
+            seconds: elapsed.as_secs(),
             partitions_below: copies.partitions_below,
             missing_bytes: copies.missing.at_most.bytes,
         };
-        print(self.asking.is_json(), &waited, || match full {
+        print(self.admin.is_json(), &waited, || match full {
             true => format!("all replicas are in sync after {}", span(waited.seconds)),
             false => format!(
                 "timed out after {}: {} of {} partitions are not in sync",
@@ -107,9 +107,9 @@ impl Wait {
         }
         note(format!(
             "`trellis status{}` shows what is missing, and why",
-            self.asking.options()
+            self.admin.options()
         ));
-        Err(Exit(MISSING).into())
+        Err(Exit(EXIT_TIMEOUT).into())
     }
 }
 
@@ -117,9 +117,9 @@ fn is_full(status: &Status) -> bool {
     status.copies.state == CopiesState::Full && status.layout.transition == Transition::Done
 }
 
-fn step(status: &Status) -> HowFar<'static> {
+fn step(status: &Status) -> Step<'static> {
     let copies = &status.copies;
-    HowFar {
+    Step {
         done: copies
             .layout_partitions()
             .saturating_sub(copies.count_partitions(|_| true)),

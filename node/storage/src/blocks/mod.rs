@@ -1,8 +1,11 @@
-//! The block store of one node: immutable blocks named by their content.
+//! The block store of one node: immutable blocks, addressed by their hash ([`BlockName`]).
+//!
+//! A block is durable when its put returns. Corrupt data is never served: its file is quarantined, and the block is
+//! then reported as missing.
 
-pub(crate) mod folder;
-mod folder_syncs;
-pub(crate) mod naming;
+mod dir_syncs;
+pub(crate) mod directory;
+pub(crate) mod hashing;
 pub mod packing;
 
 use std::ops::Range;
@@ -13,138 +16,139 @@ use trellis_env::Boxed;
 pub use trellis_spec::row::BlockName;
 
 use crate::fault::StorageFault;
-pub use folder::cached::CachedBlock;
-use naming::name_of;
+pub use directory::cached::CachedBlock;
+use hashing::hash_block;
 
-/// The largest block.
+/// The maximum size of a block.
 pub const BLOCK_MAX_BYTES: usize = 4 << 20;
 
-/// Data and their name. Each node makes sure once that they belong together.
+/// Data together with its hash. Each node verifies the hash once.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Block {
     name: BlockName,
     data: Bytes,
-    named_by: NamedBy,
+    hashed_by: HashedBy,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum NamedBy {
-    This,
+enum HashedBy {
+    ThisNode,
     AnotherNode,
 }
 
 impl Block {
-    /// The block with these data; computes the name.
+    /// Creates a block, and computes its hash.
     pub fn named(data: Bytes) -> Self {
         Self {
-            name: name_of(&data),
+            name: hash_block(&data),
             data,
-            named_by: NamedBy::This,
+            hashed_by: HashedBy::ThisNode,
         }
     }
 
-    /// A block that somebody else named; [`Blocks::put`] checks it.
+    /// Creates a block with a hash supplied by another node. [`Blocks::put`] verifies it.
     pub fn received(name: BlockName, data: Bytes) -> Self {
         Self {
             name,
             data,
-            named_by: NamedBy::AnotherNode,
+            hashed_by: HashedBy::AnotherNode,
         }
     }
 
-    /// A block whose name was just computed or compared.
+    /// Creates a block whose hash this node has just computed or verified.
     pub fn verified(name: BlockName, data: Bytes) -> Self {
         Self {
             name,
             data,
-            named_by: NamedBy::This,
+            hashed_by: HashedBy::ThisNode,
         }
     }
 
-    /// Its name.
+    /// The hash of the data.
     pub fn name(&self) -> BlockName {
         self.name
     }
 
-    /// Its data.
+    /// The block's data.
     pub fn data(&self) -> &Bytes {
         &self.data
     }
 
-    /// Its data, taken out.
+    /// Consumes the block and returns its data.
     pub fn into_data(self) -> Bytes {
         self.data
     }
 
-    /// Whether this node knows that name and data belong together.
-    pub(crate) fn is_named_here(&self) -> bool {
-        self.named_by == NamedBy::This
+    /// Whether this node has computed or verified the hash.
+    pub(crate) fn is_verified(&self) -> bool {
+        self.hashed_by == HashedBy::ThisNode
     }
 
-    /// Makes sure that it may be stored.
+    /// Checks the size, and the hash unless it has already been verified.
     pub fn check(&self) -> Result<(), BlocksError> {
         if self.data.len() > BLOCK_MAX_BYTES {
             return Err(BlocksError::TooLarge { bytes: self.data.len() });
         }
-        if !self.is_named_here() && name_of(&self.data) != self.name {
+        if !self.is_verified() && hash_block(&self.data) != self.name {
             return Err(BlocksError::Mismatch { name: self.name });
         }
         Ok(())
     }
 }
 
-/// How soon the name of a block is wanted.
+/// How soon the hash of a block is needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Urgency {
-    /// Somebody waits for it.
+    /// The caller is blocked until it has the hash.
     Now,
-    /// It may wait a few milliseconds for others, with which it is computed in less time.
+    /// Hashing may wait a few milliseconds for other blocks, because a batch takes less CPU time per block.
     WithOthers,
 }
 
-/// Why a block was not stored or not read.
+/// Why a block operation failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BlocksError {
-    /// The data received are not those that the name says; nothing was stored. The sender or the way is at fault.
+    /// The received data does not match its hash, so the sender or the network corrupted it. Nothing was stored.
     #[error("the received data does not match the hash of block {name}")]
     Mismatch {
-        /// The name received.
+        /// The hash that was received.
         name: BlockName,
     },
-    /// What is on disk is not what was written. It was put aside and never served; the block is missing from now on.
+    /// The file is corrupt. It was quarantined without being served, and the block is now missing.
     #[error("block {name} is corrupt on disk; the corrupt file is kept as {kept}")]
     Damaged {
         /// The block.
         name: BlockName,
-        /// Where an operator can look at it.
+        /// The path of the quarantined file.
         kept: PathBuf,
     },
     /// Larger than [`BLOCK_MAX_BYTES`]; nothing was stored.
     #[error("a block of {bytes} bytes exceeds the limit of {BLOCK_MAX_BYTES}")]
     TooLarge {
-        /// Its size.
+        /// The size of the block.
         bytes: usize,
     },
-    /// The disk is full beyond the reserve; nothing was stored, reads go on.
+    /// The free space is below the reserve. Nothing was stored; reads continue.
     #[error(
         "the disk that holds {folder} has less than {min_free_bytes} bytes free; free some space, or lower min_free_bytes"
     )]
     Full {
-        /// The blocks' folder.
+        /// The block directory.
         folder: PathBuf,
-        /// The reserve that is kept.
+        /// The size of the reserve.
         min_free_bytes: u64,
     },
-    /// Nothing was stored or removed; reads go on. After an I/O error, this lasts until the disk is mounted again.
+    /// Nothing was stored or removed; reads continue. After an I/O error, this lasts until the disk is remounted.
     #[error("the block store is closed for writing: {0}")]
     Closed(String),
-    /// A disk is away: nothing was stored, or it may still hold what was to be removed. It comes back or is given up.
+    /// A disk is offline, so the block was not stored, or may still be on that disk. This lasts until the disk returns
+    /// or is declared lost.
     #[error("the block directory {folder} is out of use; mount its disk, and see `trellis status`")]
     Away {
-        /// Where it should be.
+        /// The block directory on that disk.
         folder: PathBuf,
     },
-    /// The operating system could not read; nothing was changed.
+    /// The operating system failed to read. Nothing was changed.
     #[error("cannot read a block: {0}")]
     Unreadable(String),
 }
@@ -168,41 +172,41 @@ impl BlocksError {
     }
 }
 
-/// Names of blocks, in order.
+/// A sorted list of block hashes.
 #[derive(Debug, Default)]
 pub struct BlockNames {
-    /// Those that were found.
+    /// The hashes that were found.
     pub found: Vec<BlockName>,
-    /// Why there may be others in between, if some folder could not be read.
+    /// The error if a directory could not be read, in which case `found` may have gaps.
     pub unread: Option<BlocksError>,
 }
 
-/// Immutable blocks, named by their content.
+/// A store of immutable blocks, addressed by their hash.
 pub trait Blocks: Send + Sync {
-    /// Names data, away from the network's threads.
+    /// Hashes data on a thread other than the network threads.
     fn name(&self, data: Bytes, urgency: Urgency) -> Boxed<'_, Result<Block, BlocksError>>;
-    /// Stores the block; when this returns, its very data are on disk. Storing it again does no harm, and heals one that
-    /// rotted meanwhile.
+    /// Stores the block durably. This is idempotent, and repairs an existing corrupt copy.
     fn put(&self, block: Block) -> Boxed<'_, Result<(), BlocksError>>;
-    /// The block's data, compared with its name, or nothing when it is not here.
+    /// Reads the block and verifies its hash. Returns `None` if it is absent.
     fn get(&self, name: BlockName) -> Boxed<'_, Result<Option<Bytes>, BlocksError>>;
-    /// The part of its data that lies in `within`, checked, though not always against the name; fewer bytes only at its end.
+    /// Reads the range `within`, truncated to the length of the block. The data is verified by chunk checksums or by
+    /// the hash.
     fn read_within(&self, name: BlockName, within: Range<usize>) -> Boxed<'_, Result<Option<Bytes>, BlocksError>> {
         Box::pin(async move {
             let found = self.get(name).await?;
             Ok(found.map(|data| data.slice(within.start.min(data.len())..within.end.min(data.len()))))
         })
     }
-    /// The block, if it is here and no disk is needed to read what lies in `within`; `length` is that of all its data. Does not
-    /// wait for anything.
+    /// Returns the block if the range `within` can be read without disk I/O. `length` is the size of the entire block.
+    /// This never blocks.
     fn cached(&self, _name: BlockName, _length: usize, _within: &Range<usize>) -> Option<CachedBlock> {
         None
     }
-    /// Whether it is here; that it can be read is known only after reading it.
+    /// Whether the block is present. This does not prove that it is readable.
     fn has(&self, name: BlockName) -> Boxed<'_, Result<bool, BlocksError>>;
-    /// How much it takes on the disk; nothing when it is not here.
+    /// The size of the block on disk, or `None` if it is absent.
     fn size(&self, name: BlockName) -> Boxed<'_, Result<Option<u64>, BlocksError>>;
-    /// The same of a few at once, in their order.
+    /// The [`size`](Self::size) of several blocks, in the order given.
     fn sizes(&self, names: Vec<BlockName>) -> Boxed<'_, Vec<Result<Option<u64>, BlocksError>>> {
         Box::pin(async move {
             let mut sizes = Vec::with_capacity(names.len());
@@ -212,23 +216,23 @@ pub trait Blocks: Send + Sync {
             sizes
         })
     }
-    /// Removes the block; it stays away when this returns. Removing what is not here does no harm.
+    /// Removes the block durably. Removing an absent block succeeds.
     fn remove(&self, name: BlockName) -> Boxed<'_, Result<(), BlocksError>>;
-    /// The first `limit` names after `after`, in order. A folder that cannot be read hides no others.
+    /// The first `limit` hashes after `after`, in order. Unreadable directories are skipped and reported.
     fn list(&self, after: Option<BlockName>, limit: usize) -> Boxed<'_, Result<BlockNames, BlocksError>>;
-    /// Is there a disk that takes blocks at all? It may be full.
+    /// Fails unless at least one disk is open for writing. That disk may be full.
     fn check_open(&self) -> Result<(), BlocksError> {
         Ok(())
     }
-    /// Is a disk away that may hold blocks?
+    /// Whether a disk that may hold blocks is offline.
     fn is_disk_away(&self) -> bool {
         false
     }
-    /// Whether there are several disks, so that a block may lie elsewhere than it belongs.
+    /// Whether there are several disks, so that a block may not be on its preferred one.
     fn is_spread(&self) -> bool {
         false
     }
-    /// Brings a block that lies elsewhere than it belongs to where it belongs.
+    /// Moves a block to its preferred disk.
     fn rebalance(&self, _: BlockName) -> Boxed<'_, Result<(), BlocksError>> {
         Box::pin(std::future::ready(Ok(())))
     }

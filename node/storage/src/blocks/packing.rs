@@ -1,10 +1,11 @@
-//! How a block lies in its file: as it is, or compressed where that pays.
+//! The encoding of block files: raw, or compressed if that saves enough space.
 //!
-//! Most of what people store is compressed already, and then trying costs time and brings nothing. So three samples are
-//! compressed first, and the block only if they shrink enough; it is kept so only if it shrinks enough itself. A block's
-//! name is that of its data, in any form: forms are a matter between this node and its disks, and over links blocks
-//! travel as they are. A block that is sent is in memory for its check anyway, other nodes have other disks, and what a
-//! node has not unpacked itself it would have to unpack before it believed it.
+//! Most stored data is already compressed, and compressing it again wastes time. Three samples are therefore compressed
+//! first. The block is compressed only if they shrink enough, and is stored that way only if it also shrinks enough.
+//!
+//! The encoding is local to a node: the hash covers the uncompressed data, and blocks are sent uncompressed. The sender
+//! has that data in memory for verification anyway, other nodes have different disks, and the receiver would have to
+//! decompress a block to verify it.
 
 use std::borrow::Cow;
 
@@ -14,30 +15,30 @@ use zstd::zstd_safe::get_frame_content_size;
 
 use super::{BLOCK_MAX_BYTES, BlockName};
 
-/// The highest level of compression that may be asked for; those above want more memory than they are worth.
+/// The highest compression level. Higher levels need more memory than their savings justify.
 pub const COMPRESSION_LEVEL_MAX: u64 = 19;
-/// A compressed block is kept if it is smaller by this part, at least: an eighth.
-const SAVES_AT_LEAST: usize = 8;
-/// Blocks that are not longer are not compressed: they take a page of the file system as it is.
-const TOO_SHORT_BYTES: usize = 4 << 10;
+/// A block is stored compressed only if that saves at least its size divided by this number.
+const MIN_SAVING_DIVISOR: usize = 8;
+/// Blocks up to this size are not compressed, because they occupy one file system page either way.
+const UNCOMPRESSED_MAX_BYTES: usize = 4 << 10;
 const SAMPLES: usize = 3;
 const SAMPLE_BYTES: usize = 8 << 10;
 
-/// How blocks are kept on disk.
+/// How blocks are stored on disk.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct BlocksConfig {
     /// Whether new blocks are compressed where that saves at least an eighth.
     pub compression: Compression,
-    /// How hard it is tried.
+    /// The zstd level. Higher levels save more space and use more CPU time.
     pub compression_level: u64,
 }
 
-/// A way to compress blocks.
+/// A compression algorithm for blocks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Compression {
-    /// They are kept as they are.
+    /// No compression.
     #[default]
     None,
     /// Zstandard.
@@ -53,10 +54,10 @@ impl Default for BlocksConfig {
     }
 }
 
-/// What becomes of new blocks.
+/// The compression setting for new blocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Packing {
-    AsTheyAre,
+    Uncompressed,
     Zstd { level: i32 },
 }
 
@@ -65,17 +66,17 @@ impl From<&BlocksConfig> for Packing {
         let level = config.compression_level.min(COMPRESSION_LEVEL_MAX);
         let level = i32::try_from(level).expect("the highest level is small");
         match config.compression {
-            Compression::None => Packing::AsTheyAre,
+            Compression::None => Packing::Uncompressed,
             Compression::Zstd => Packing::Zstd { level },
         }
     }
 }
 
 impl Packing {
-    /// What is written for these data.
+    /// Returns the form and the content of the file for `data`.
     pub(super) fn pack(self, data: &[u8]) -> (Form, Cow<'_, [u8]>) {
         let packed = match self {
-            Packing::AsTheyAre => None,
+            Packing::Uncompressed => None,
             Packing::Zstd { level } => pack(data, level),
         };
         match packed {
@@ -86,13 +87,13 @@ impl Packing {
 }
 
 fn pack(data: &[u8], level: i32) -> Option<Vec<u8>> {
-    if data.len() <= TOO_SHORT_BYTES || !samples_shrink(data, level) {
+    if data.len() <= UNCOMPRESSED_MAX_BYTES || !samples_shrink(data, level) {
         return None;
     }
-    shrunk(data, level)
+    compress_if_smaller(data, level)
 }
 
-/// Whether pieces from the beginning, the middle and the end shrink; what begins like a film may end like one.
+/// Whether samples from the start, middle and end shrink enough. If they do not, the rest is unlikely to.
 fn samples_shrink(data: &[u8], level: i32) -> bool {
     if data.len() <= 2 * SAMPLES * SAMPLE_BYTES {
         return true;
@@ -100,16 +101,16 @@ fn samples_shrink(data: &[u8], level: i32) -> bool {
     let step = (data.len() - SAMPLE_BYTES) / (SAMPLES - 1);
     let sample = |number: usize| &data[number * step..number * step + SAMPLE_BYTES];
     let samples: Vec<u8> = (0..SAMPLES).flat_map(sample).copied().collect();
-    shrunk(&samples, level).is_some()
+    compress_if_smaller(&samples, level).is_some()
 }
 
-/// The data compressed, if that saves enough. If it cannot be done for want of memory, they are kept as they are.
-fn shrunk(data: &[u8], level: i32) -> Option<Vec<u8>> {
+/// Compresses `data`. Returns `None` if that saves too little, or fails for lack of memory.
+fn compress_if_smaller(data: &[u8], level: i32) -> Option<Vec<u8>> {
     let packed = bulk::compress(data, level).ok()?;
-    (packed.len() <= data.len() - data.len() / SAVES_AT_LEAST).then_some(packed)
+    (packed.len() <= data.len() - data.len() / MIN_SAVING_DIVISOR).then_some(packed)
 }
 
-/// How a block lies in its file.
+/// The encoding of a block file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Form {
     Raw,
@@ -126,7 +127,7 @@ impl Form {
         }
     }
 
-    /// What follows the block's name in that of its file.
+    /// The suffix that follows the hash in the file name.
     pub(crate) fn suffix(self) -> &'static str {
         match self {
             Form::Raw => "",
@@ -134,19 +135,19 @@ impl Form {
         }
     }
 
-    /// The block that a file of this name holds, in any form.
+    /// Parses the hash from a file name of either form.
     pub fn parse(file: &str) -> Option<BlockName> {
         BlockName::parse(file.strip_suffix(Form::Zstd.suffix()).unwrap_or(file))
     }
 
-    /// The data in a file of this form; nothing if that is no such thing, or more than a block can be. No matter what
-    /// size the frame claims, no more memory is taken than for a block.
+    /// Decodes a file. Returns `None` if it is invalid or exceeds the maximum block size. It never allocates more than
+    /// that size, whatever the frame header claims.
     pub fn unpack(self, file: Vec<u8>) -> Option<Vec<u8>> {
         match self {
             Form::Raw => Some(file),
             Form::Zstd => {
-                let said = get_frame_content_size(&file).ok()??;
-                let bytes = usize::try_from(said).unwrap_or(usize::MAX).min(BLOCK_MAX_BYTES);
+                let declared = get_frame_content_size(&file).ok()??;
+                let bytes = usize::try_from(declared).unwrap_or(usize::MAX).min(BLOCK_MAX_BYTES);
                 bulk::decompress(&file, bytes).ok()
             }
         }
@@ -173,8 +174,8 @@ mod tests {
     }
 
     #[test]
-    fn what_shrinks_is_packed_and_comes_back() {
-        for bytes in [TOO_SHORT_BYTES + 1, 64 << 10, 1 << 20, BLOCK_MAX_BYTES] {
+    fn compressible_data_is_compressed_and_round_trips() {
+        for bytes in [UNCOMPRESSED_MAX_BYTES + 1, 64 << 10, 1 << 20, BLOCK_MAX_BYTES] {
             for level in [1, 3, 19] {
                 let data = text(bytes);
                 let (form, file) = Packing::Zstd { level }.pack(&data);
@@ -186,17 +187,17 @@ mod tests {
     }
 
     proptest! {
-        // Each case compresses some hundred kilobytes.
+        // Each case compresses several hundred kilobytes.
         #![proptest_config(ProptestConfig::with_cases(64))]
 
         #[test]
-        fn whatever_is_packed_comes_back(
-            pieces in any_value::<Vec<(Vec<u8>, u16)>>(),
+        fn any_packed_data_round_trips(
+            chunks in any_value::<Vec<(Vec<u8>, u16)>>(),
             level in 1..=3_i32,
             name in any::<[u8; 32]>(),
             cut in any::<usize>(),
         ) {
-            let repeated = pieces.iter().flat_map(|(piece, times)| piece.repeat((*times).into()));
+            let repeated = chunks.iter().flat_map(|(chunk, times)| chunk.repeat((*times).into()));
             let data: Vec<u8> = repeated.take(BLOCK_MAX_BYTES).collect();
             let (form, file) = Packing::Zstd { level }.pack(&data);
             prop_assert_eq!(form.unpack(file.to_vec()), Some(data.clone()));
@@ -209,11 +210,11 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_shrink_enough_is_kept_as_it_is() {
+    fn poorly_compressible_data_is_stored_raw() {
         let mostly_noise = [noise(7 << 17), text(1 << 17)].concat();
         let noise_in_text = [text(SAMPLE_BYTES), noise(1 << 20), text(SAMPLE_BYTES)].concat();
         for data in [
-            text(TOO_SHORT_BYTES),
+            text(UNCOMPRESSED_MAX_BYTES),
             noise(64 << 10),
             noise(1 << 20),
             mostly_noise,
@@ -223,20 +224,20 @@ mod tests {
             let (form, file) = ZSTD.pack(&data);
             assert_eq!((form, file.as_ref()), (Form::Raw, data.as_slice()));
         }
-        assert_eq!(Packing::AsTheyAre.pack(&text(1 << 20)).0, Form::Raw);
+        assert_eq!(Packing::Uncompressed.pack(&text(1 << 20)).0, Form::Raw);
     }
 
     #[test]
-    fn a_frame_is_not_believed() {
+    fn oversized_or_corrupt_frame_is_rejected() {
         let bomb = bulk::compress(&vec![0; 4 * BLOCK_MAX_BYTES], 1).unwrap();
         assert!(bomb.len() < 10_000);
-        assert_eq!(Form::Zstd.unpack(bomb), None, "more than a block can be");
+        assert_eq!(Form::Zstd.unpack(bomb), None, "larger than the maximum block size");
         let two = [
             bulk::compress(&[1; 100], 1).unwrap(),
             bulk::compress(&[2; 100], 1).unwrap(),
         ]
         .concat();
-        assert_eq!(Form::Zstd.unpack(two), None, "more than the first frame says");
+        assert_eq!(Form::Zstd.unpack(two), None, "larger than the first frame declares");
         let good = ZSTD.pack(&text(1 << 20)).1.into_owned();
         for length in [0, 1, 5, good.len() / 2, good.len() - 1] {
             assert_eq!(Form::Zstd.unpack(good[..length].to_vec()), None, "cut to {length}");
@@ -245,7 +246,7 @@ mod tests {
         for bit in 0..64 {
             let mut wrong = good.clone();
             wrong[bit / 8] ^= 1 << (bit % 8);
-            // The result is no larger than a block; the block's name tells whether it is right.
+            // The result is no larger than a block, and the hash check would detect the corruption.
             assert!(
                 Form::Zstd
                     .unpack(wrong)

@@ -1,4 +1,4 @@
-//! Rows on disk, the real thing: an [`Engine`] with a thread for each of its three steps.
+//! The row store on real files: an [`Engine`] with one thread for each of its three steps.
 
 mod sled_index;
 
@@ -10,86 +10,92 @@ use std::thread::{Builder, JoinHandle};
 use bytes::Bytes;
 use trellis_env::{Boxed, Random};
 
-use crate::engine::{Engine, Opened, RowsConfig};
+use crate::data_dir::{self, DataFolder, OpenError, format_of};
+use crate::engine::{Engine, OpenReport, RowsConfig};
 use crate::fault::StorageFault;
 use crate::files::{Files, RealFiles};
-use crate::folder::{self, DataFolder, OpenError, format_of};
-use crate::rows::{Batch, Position, Room, Rows, RowsError, Taking, Verification, Versioned};
+use crate::rows::{Batch, Position, Rows, RowsError, SpaceClass, Verification, Versioned, WriteAdmission};
 
-const ROWS_FOLDER: &str = "rows";
+const ROWS_DIR: &str = "rows";
 
-/// The row store in a data folder.
+/// The row store in a data directory.
 ///
-/// Dropped without [`DiskRows::close`] it stops as a crash would: what is durable is found again, and the next start
-/// reads the log from the last checkpoint of the index on.
+/// Dropping it without [`DiskRows::close`] is equivalent to a crash: durable rows are kept, and the next start replays
+/// the log from the last checkpoint of the index.
 pub struct DiskRows {
     engine: Arc<Engine>,
-    /// The data folder, and the format that it has.
-    folder: PathBuf,
+    /// The data directory, and its format.
+    dir: PathBuf,
     format: Mutex<u32>,
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
 impl DiskRows {
-    /// Opens the store, which survives crashes and power cuts; refuses a damaged one.
-    pub fn open(folder: &DataFolder, config: RowsConfig, random: Arc<dyn Random>) -> Result<(Self, Opened), OpenError> {
-        let rows = folder.path().join(ROWS_FOLDER);
-        RealFiles.create_folder(&rows).map_err(OpenError::io(&rows))?;
-        RealFiles.sync_folder(folder.path()).map_err(OpenError::io(&rows))?;
+    /// Opens the store, and recovers from a crash or power failure if necessary. Fails if the store is damaged.
+    pub fn open(
+        dir: &DataFolder,
+        config: RowsConfig,
+        random: Arc<dyn Random>,
+    ) -> Result<(Self, OpenReport), OpenError> {
+        let rows = dir.path().join(ROWS_DIR);
+        RealFiles.create_dir(&rows).map_err(OpenError::io(&rows))?;
+        RealFiles.sync_dir(dir.path()).map_err(OpenError::io(&rows))?;
         sled_index::convert(&rows, &config)?;
         let (engine, opened) = Engine::open(Arc::new(RealFiles), &rows, config, random)?;
         let store = Self {
             engine: Arc::new(engine),
-            folder: folder.path().to_owned(),
-            format: Mutex::new(format_of(folder.path()).map_err(OpenError::io(folder.path()))?),
+            dir: dir.path().to_owned(),
+            format: Mutex::new(format_of(dir.path()).map_err(OpenError::io(dir.path()))?),
             threads: Mutex::new(Vec::new()),
         };
         store.start_threads(&rows)?;
         Ok((store, opened))
     }
 
-    fn start_threads(&self, folder: &Path) -> Result<(), OpenError> {
-        self.start("rows-write", folder, Engine::keep_writing)?;
-        self.start("rows-settle", folder, Engine::keep_settling)?;
-        self.start("rows-clean", folder, Engine::keep_cleaning)
+    fn start_threads(&self, dir: &Path) -> Result<(), OpenError> {
+        self.start("rows-write", dir, Engine::run_writer)?;
+        self.start("rows-settle", dir, Engine::run_settler)?;
+        self.start("rows-clean", dir, Engine::run_cleaner)
     }
 
-    fn start(&self, name: &str, folder: &Path, work: impl Fn(&Engine) + Send + 'static) -> Result<(), OpenError> {
+    fn start(&self, name: &str, dir: &Path, work: impl Fn(&Engine) + Send + 'static) -> Result<(), OpenError> {
         let engine = self.engine.clone();
         let thread = Builder::new().name(name.to_owned()).spawn(move || {
-            // Without the thread nobody would ever be answered; so its end by a panic is the end of the store.
+            // Without this thread, requests would wait forever, so a panic must close the store.
             if catch_unwind(AssertUnwindSafe(|| work(&engine))).is_err() {
                 engine.fail("a thread of the row store panicked; this is a bug");
             }
         });
-        let thread = thread.map_err(OpenError::io(folder))?;
+        let thread = thread.map_err(OpenError::io(dir))?;
         self.threads.lock().unwrap_or_else(PoisonError::into_inner).push(thread);
         Ok(())
     }
 
-    /// Finishes what was applied, refuses the rest, and puts everything away so that the next start is quick. Blocks.
+    /// Writes all applied batches, rejects new ones, and writes a checkpoint so that the next start is fast. This
+    /// blocks.
     pub fn close(&self) -> Result<(), RowsError> {
         self.engine.begin_close();
         self.join();
         self.engine.finish_close()
     }
 
-    /// Waits until the store has failed, and returns the reason. It then rejects every request until it is opened again.
+    /// Waits until the store has failed, and returns the reason. It then rejects every request until it is opened
+    /// again.
     pub async fn failure(&self) -> RowsError {
         self.engine.failure().await
     }
 
-    /// What it takes just now, for those who look after the disk.
-    pub fn taking(&self) -> Taking {
+    /// Which writes the store currently accepts, given its free space.
+    pub fn taking(&self) -> WriteAdmission {
         self.engine.taking()
     }
 
     /// The free space that a write of this kind requires.
-    pub fn least_free_bytes(&self, room: Room) -> u64 {
-        self.engine.least_free_bytes(room)
+    pub fn least_free_bytes(&self, class: SpaceClass) -> u64 {
+        self.engine.least_free_bytes(class)
     }
 
-    /// Bytes of its log that nothing needs any more.
+    /// The bytes of garbage in the log.
     pub fn wasted_bytes(&self) -> u64 {
         self.engine.wasted_bytes()
     }
@@ -111,7 +117,7 @@ impl Drop for DiskRows {
 }
 
 impl Rows for DiskRows {
-    fn taking(&self) -> Taking {
+    fn taking(&self) -> WriteAdmission {
         self.engine.taking()
     }
 
@@ -126,9 +132,9 @@ impl Rows for DiskRows {
     fn enter_format(&self, format: u32) -> Result<(), RowsError> {
         let mut now = self.format.lock().unwrap_or_else(PoisonError::into_inner);
         if *now < format {
-            folder::enter_format(&self.folder, format).map_err(|error| {
-                let folder = self.folder.display();
-                RowsError::Closed(format!("cannot record the new format of {folder}: {error}"))
+            data_dir::enter_format(&self.dir, format).map_err(|error| {
+                let dir = self.dir.display();
+                RowsError::Closed(format!("cannot record the new format of {dir}: {error}"))
             })?;
             tracing::info!(
                 format,
@@ -159,8 +165,8 @@ impl Rows for DiskRows {
         self.engine.apply(batch)
     }
 
-    fn apply_within(&self, batch: Batch, room: Room) -> Result<Position, RowsError> {
-        self.engine.apply_within(batch, room)
+    fn apply_within(&self, batch: Batch, class: SpaceClass) -> Result<Position, RowsError> {
+        self.engine.apply_within(batch, class)
     }
 
     fn starts(&self) -> u64 {

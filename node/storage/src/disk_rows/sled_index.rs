@@ -1,8 +1,8 @@
-//! The index of earlier versions, in sled 0.34.7. It is converted at the first start, which then need not read the whole log.
+//! Converts the sled 0.34.7 index of earlier versions at the first start, which avoids reading the entire log.
 //!
-//! sled's files can be trusted only after an orderly close, and it writes to them when they are opened. So they are moved aside
-//! first, and read once at most. Whatever goes wrong, the index is rebuilt from the log. An earlier version that finds
-//! today's index does that too.
+//! sled's files are reliable only after a clean shutdown, and opening them modifies them. They are therefore moved
+//! aside first, and read at most once. After any failure, the index is rebuilt from the log. An earlier version that
+//! finds the current index also rebuilds its own.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,35 +10,35 @@ use std::{fs, io, panic};
 
 use bytes::Bytes;
 
-use crate::engine::{INDEX_FOLDER, RowsConfig, closed_at};
+use crate::data_dir::OpenError;
+use crate::engine::{INDEX_DIR, RowsConfig, closed_at};
 use crate::files::{Files, RealFiles};
-use crate::folder::OpenError;
 use crate::index::{Checkpoint, Entry, Index, IndexError};
 use crate::log::LogPosition;
 
-/// Of what sled makes in its folder.
+/// The files that sled creates in its directory.
 const SLED_NAMES: [&str; 3] = ["blobs", "conf", "db"];
-const ASIDE_FOLDER: &str = "index.old";
-/// The tree beside the rows' and the key in it that says how far the index was when it was closed.
+const OLD_INDEX_DIR: &str = "index.old";
+/// The sled tree and key that record the log position of the index at shutdown.
 const NOTES_TREE: &str = "notes";
 const CLOSED_AT: &str = "closed at";
 
-/// Leaves nothing of sled in the folder of a row store.
+/// Converts the sled index of the row store in `rows`, if it has one, and removes sled's files.
 pub(super) fn convert(rows: &Path, config: &RowsConfig) -> Result<(), OpenError> {
-    let (folder, aside) = (rows.join(INDEX_FOLDER), rows.join(ASIDE_FOLDER));
+    let (dir, aside) = (rows.join(INDEX_DIR), rows.join(OLD_INDEX_DIR));
     remove(&aside).map_err(OpenError::io(&aside))?;
-    if !SLED_NAMES.iter().any(|name| folder.join(name).exists()) {
+    if !SLED_NAMES.iter().any(|name| dir.join(name).exists()) {
         return Ok(());
     }
     let closed = closed_at(&RealFiles, rows)?;
-    fs::rename(&folder, &aside)
-        .and_then(|()| RealFiles.create_folder(&folder))
-        .and_then(|()| RealFiles.sync_folder(rows))
-        .map_err(OpenError::io(&folder))?;
+    fs::rename(&dir, &aside)
+        .and_then(|()| RealFiles.create_dir(&dir))
+        .and_then(|()| RealFiles.sync_dir(rows))
+        .map_err(OpenError::io(&dir))?;
     if let Some(closed) = closed {
         tracing::info!("converting the index of an earlier version");
         // On a file that it does not understand, sled may panic instead of returning an error.
-        let copied = panic::catch_unwind(|| copy(&aside, &folder, config, &closed));
+        let copied = panic::catch_unwind(|| copy(&aside, &dir, config, &closed));
         if let Err(error) = copied.unwrap_or_else(|_| Err(IndexError::new("sled panicked"))) {
             tracing::warn!(%error, "cannot convert the index; rebuilding it");
         }
@@ -76,8 +76,8 @@ fn entry(bytes: &[u8]) -> Option<Entry> {
     Some(Entry { place, value })
 }
 
-fn remove(folder: &Path) -> io::Result<()> {
-    match fs::remove_dir_all(folder) {
+fn remove(dir: &Path) -> io::Result<()> {
+    match fs::remove_dir_all(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         removed => removed,
     }

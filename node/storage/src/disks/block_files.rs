@@ -1,4 +1,4 @@
-//! Blocks on disk, the real thing: the disks of a node behind two small pools of threads.
+//! The block store on real files: a node's disks, accessed through two small thread pools.
 
 use std::io;
 use std::ops::Range;
@@ -10,30 +10,30 @@ use bytes::Bytes;
 use trellis_env::{Boxed, Random};
 
 use super::pool::Pool;
-use super::{BlockFolderConfig, Disks, FolderSeen};
-use crate::blocks::naming::Namer;
+use super::{BlockDirectoryInfo, BlockFolderConfig, Disks};
+use crate::blocks::hashing::BlockHasher;
 use crate::blocks::packing::BlocksConfig;
 use crate::blocks::{Block, BlockName, BlockNames, Blocks, BlocksError, CachedBlock, Urgency};
-use crate::folder::{DataFolder, OpenError};
+use crate::data_dir::{DataFolder, OpenError};
 
-/// Most threads that read, for each disk; reads never queue behind writes, which wait for the disk.
+/// The maximum number of reading threads per disk. Reads have a separate pool, so they never queue behind syncs.
 const READ_THREADS: usize = 4;
-/// Most threads that write and sync, for each disk. More than the cores, because most of them wait for the disk most of
-/// the time.
+/// The maximum number of writing threads per disk. It exceeds the number of cores because they mostly wait for the
+/// disk.
 const WRITE_THREADS: usize = 24;
-/// How often it is looked whether disks went away or came back.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// The interval between checks for disks that went offline or returned.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Where the blocks of a node are, and how they are kept.
+/// Where and how a node stores its blocks.
 #[derive(Debug, Clone, Default)]
 pub struct BlockSetup {
-    /// The node's disk id: block folders are marked with it.
+    /// The node's disk ID, which is written to the marker of each block directory.
     pub node: [u8; 16],
-    /// The block folders; none means the one in the data folder.
+    /// The block directories. If this is empty, blocks are stored in the data directory.
     pub folders: Vec<BlockFolderConfig>,
-    /// Free space on each file system under which no new block is taken.
+    /// New blocks are rejected on a file system with less free space than this.
     pub min_free_bytes: u64,
-    /// How blocks lie in their files.
+    /// The encoding of block files.
     pub config: BlocksConfig,
 }
 
@@ -42,34 +42,34 @@ pub struct BlockFiles {
     disks: Arc<Disks>,
     reads: Pool,
     writes: Pool,
-    namer: Namer,
+    hasher: BlockHasher,
 }
 
 impl BlockFiles {
-    /// Opens the blocks, and removes what a crash left half written. Block folders that are new are taken into use.
-    pub fn open(folder: &DataFolder, setup: &BlockSetup, random: &dyn Random) -> Result<Self, OpenError> {
-        let disks = Arc::new(Disks::open(folder.path(), setup, random)?);
-        let pool = |name, threads| Pool::new(name, threads * disks.count()).map_err(OpenError::io(folder.path()));
+    /// Opens the block directories, initialises new ones, and removes partial files left by a crash.
+    pub fn open(dir: &DataFolder, setup: &BlockSetup, random: &dyn Random) -> Result<Self, OpenError> {
+        let disks = Arc::new(Disks::open(dir.path(), setup, random)?);
+        let pool = |name, threads| Pool::new(name, threads * disks.count()).map_err(OpenError::io(dir.path()));
         Ok(Self {
             reads: pool("blocks-read", READ_THREADS)?,
             writes: pool("blocks-write", WRITE_THREADS)?,
-            namer: Namer::new().map_err(OpenError::io(folder.path()))?,
+            hasher: BlockHasher::new().map_err(OpenError::io(dir.path()))?,
             disks,
         })
     }
 
-    /// How the block folders are. Asks their file systems, so it blocks.
-    pub fn folders(&self) -> Vec<FolderSeen> {
-        self.disks.seen()
+    /// The status of each block directory. This queries the file systems, so it blocks.
+    pub fn folders(&self) -> Vec<BlockDirectoryInfo> {
+        self.disks.statuses()
     }
 
-    /// Begins to look whether disks go away or come back; `changed` is called when one did.
+    /// Starts monitoring the disks. `changed` is called when one goes offline or returns.
     pub fn watch(&self, changed: impl Fn() + Send + 'static) -> io::Result<DiskWatch> {
-        let (disks, stop) = (self.disks.clone(), Arc::new(Stop::default()));
+        let (disks, stop) = (self.disks.clone(), Arc::new(StopSignal::default()));
         let stopped = stop.clone();
         let watch = move || {
-            while !stopped.within(LOOK_EVERY) {
-                if disks.look() {
+            while !stopped.within(POLL_INTERVAL) {
+                if disks.poll() {
                     changed();
                 }
             }
@@ -81,9 +81,10 @@ impl BlockFiles {
         })
     }
 
-    /// What another node named is compared with its name beside other blocks, which takes less time for each.
-    async fn checked(&self, block: Block) -> Result<Block, BlocksError> {
-        if block.is_named_here() {
+    /// Verifies the hash of a block from another node. It is batched with other blocks, which takes less time per
+    /// block.
+    async fn verify_hash(&self, block: Block) -> Result<Block, BlocksError> {
+        if block.is_verified() {
             return Ok(block);
         }
         let name = block.name();
@@ -109,7 +110,7 @@ impl BlockFiles {
 
 impl Blocks for BlockFiles {
     fn name(&self, data: Bytes, urgency: Urgency) -> Boxed<'_, Result<Block, BlocksError>> {
-        let named = self.namer.name(data, urgency);
+        let named = self.hasher.hash(data, urgency);
         Box::pin(async move {
             named
                 .await
@@ -119,7 +120,7 @@ impl Blocks for BlockFiles {
 
     fn put(&self, block: Block) -> Boxed<'_, Result<(), BlocksError>> {
         Box::pin(async move {
-            let block = self.checked(block).await?;
+            let block = self.verify_hash(block).await?;
             self.run(&self.writes, move |disks| disks.put(&block)).await
         })
     }
@@ -141,13 +142,13 @@ impl Blocks for BlockFiles {
     }
 
     fn size(&self, name: BlockName) -> Boxed<'_, Result<Option<u64>, BlocksError>> {
-        Box::pin(self.run(&self.reads, move |folder| folder.size(name)))
+        Box::pin(self.run(&self.reads, move |disks| disks.size(name)))
     }
 
     fn sizes(&self, names: Vec<BlockName>) -> Boxed<'_, Vec<Result<Option<u64>, BlocksError>>> {
         let count = names.len();
-        let look = move |disks: &Disks| Ok(names.into_iter().map(|name| disks.size(name)).collect());
-        let sizes = self.run(&self.reads, look);
+        let read_sizes = move |disks: &Disks| Ok(names.into_iter().map(|name| disks.size(name)).collect());
+        let sizes = self.run(&self.reads, read_sizes);
         Box::pin(async move { sizes.await.unwrap_or_else(|error| vec![Err(error); count]) })
     }
 
@@ -164,7 +165,7 @@ impl Blocks for BlockFiles {
     }
 
     fn is_disk_away(&self) -> bool {
-        self.disks.is_any_away()
+        self.disks.is_any_offline()
     }
 
     fn is_spread(&self) -> bool {
@@ -176,37 +177,39 @@ impl Blocks for BlockFiles {
     }
 }
 
-/// The watch over a node's disks, which ends when this is dropped.
+/// The thread that monitors a node's disks. Dropping this stops it.
 pub struct DiskWatch {
-    stop: Arc<Stop>,
+    stop: Arc<StopSignal>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Drop for DiskWatch {
     fn drop(&mut self) {
-        *self.stop.asked() = true;
-        self.stop.told.notify_all();
+        *self.stop.requested() = true;
+        self.stop.changed.notify_all();
         if let Some(thread) = self.thread.take() {
-            // A panic of the watch is in the log already.
+            // A panic of the thread has already been logged.
             let _ = thread.join();
         }
     }
 }
 
 #[derive(Default)]
-struct Stop {
-    asked: Mutex<bool>,
-    told: Condvar,
+struct StopSignal {
+    requested: Mutex<bool>,
+    changed: Condvar,
 }
 
-impl Stop {
-    fn asked(&self) -> MutexGuard<'_, bool> {
-        self.asked.lock().unwrap_or_else(PoisonError::into_inner)
+impl StopSignal {
+    fn requested(&self) -> MutexGuard<'_, bool> {
+        self.requested.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether it is asked for now or within this time.
+    /// Waits up to `time`, and returns whether a stop was requested.
     fn within(&self, time: Duration) -> bool {
-        let waited = self.told.wait_timeout_while(self.asked(), time, |asked| !*asked);
+        let waited = self
+            .changed
+            .wait_timeout_while(self.requested(), time, |requested| !*requested);
         *waited.unwrap_or_else(PoisonError::into_inner).0
     }
 }

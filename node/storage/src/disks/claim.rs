@@ -1,12 +1,13 @@
-//! Which folders are the node's, and which disks: markers in the block folders, and a record of them in the data folder.
+//! Identifies a node's block directories by markers in them, and by a record in the data directory.
 //!
-//! An empty folder may be an empty disk or a disk that is not mounted. So a block folder gets a *marker* when it is first
-//! taken into use, with the node's disk id and an id of its own, and the data folder's *record* lists those ids. A folder
-//! that is on record and has no marker counts as away, no matter what lies at its path; folders are known by their ids,
-//! and may be mounted somewhere else the next time.
+//! An empty directory may be an empty disk or an unmounted one. A block directory therefore receives a *marker* when it
+//! is first used, with the node's disk ID and its own ID, and the data directory's *record* lists these IDs. A recorded
+//! directory without its marker is offline, whatever its path contains. Directories are identified by ID, so a disk may
+//! be mounted at another path later.
 //!
-//! The one exception is the folder that a node has in its data folder when it is not told of others. Where it lies on the
-//! disk of the data folder, what is missing there was deleted: it gets its marker again, and its blocks from other nodes.
+//! The exception is the default block directory inside the data directory. If it is on the same mount as the data
+//! directory, missing files must have been deleted. Its marker is then rewritten, and its blocks are copied from other
+//! nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -20,99 +21,100 @@ use trellis_env::Random;
 use trellis_env::size::Capacity;
 
 use super::rooted::RootedFiles;
-use crate::blocks::folder::BlockFolder;
+use crate::blocks::directory::BlockDir;
 use crate::blocks::packing::{BlocksConfig, Packing};
+use crate::data_dir::block_dirs::{BlockFolderError, FolderId, MARKER_FILE};
 use crate::files::{Files, RealFiles, parent, read_file, replace_file};
-use crate::folder::block_folders::{BlockFolderError, FolderId, MARKER_FILE};
 
-/// What [`replace_file`](crate::files::replace_file) writes before it is the marker.
-const FRESH_MARKER_FILE: &str = "block-folder.new";
+/// The temporary file from which [`replace_file`] creates the marker.
+const TEMP_MARKER_FILE: &str = "block-folder.new";
 const RECORD_FILE: &str = "block-folders.json";
-/// The one that a node has that is not told of others, in its data folder.
-pub const DEFAULT_FOLDER: &str = "blocks";
-/// What a new file system has in it.
+/// The block directory inside the data directory, which is used if no other is configured.
+pub const DEFAULT_BLOCK_DIR: &str = "blocks";
+/// The only entry of a new file system.
 pub const LOST_AND_FOUND: &str = "lost+found";
 
-/// A block folder as the configuration names it.
+/// A configured block directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BlockFolderConfig {
-    /// Where it is.
+    /// The path of the directory.
     pub path: PathBuf,
-    /// Its share of the node's blocks is in proportion to this; with zero, what it holds is moved to the others.
+    /// The directory's share of the node's blocks is proportional to this. At zero, its blocks are moved to the others.
     pub capacity: Capacity,
 }
 
-/// What lies in a block folder to say whose it is.
+/// The file that identifies a block directory and its node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Marker {
     node: FolderId,
     pub folder: FolderId,
 }
 
-/// The block folders of a node, in its data folder.
+/// The list of a node's block directories, stored in its data directory.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
-    /// Those that hold its blocks, and where they were the last time.
+    /// The directories that hold the node's blocks, with their last known paths.
     folders: BTreeMap<FolderId, PathBuf>,
-    /// Those that were declared lost. Blocks may have been deleted since, so none of them ever comes back.
+    /// The directories that were declared lost. They are never accepted again, because their blocks may since have been
+    /// deleted.
     given_up: BTreeSet<FolderId>,
-    /// The one that lies in the data folder and on its disk, if there is one.
+    /// The default block directory, if it is in use and on the same mount as the data directory.
     #[serde(default)]
     beside_rows: Option<FolderId>,
 }
 
-/// A folder that may be used.
+/// A block directory that has been verified as belonging to this node.
 #[derive(Debug, Clone)]
-pub struct Claimed {
+pub struct ClaimedDir {
     pub path: PathBuf,
-    /// Nothing: it is the only one, and may fill its file system.
+    /// `None` for the default directory, which may fill its file system.
     pub(super) capacity_bytes: Option<u64>,
     pub marker: Marker,
-    pub home: Home,
+    pub location: Location,
 }
 
-/// Where a folder is.
+/// The location of a block directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Home {
-    /// On a disk that may be away.
+pub enum Location {
+    /// On a separate mount, which can go offline.
     Disk,
-    /// In this data folder, and on its disk.
-    BesideRows(PathBuf),
+    /// Inside this data directory, and on the same mount.
+    InDataDir(PathBuf),
 }
 
-/// Refuses what [`claim`] would refuse, and changes nothing.
+/// Runs the checks of [`claim`] without changing anything.
 pub fn check(data: &Path, node: [u8; 16], configured: &[BlockFolderConfig]) -> Result<(), BlockFolderError> {
     let record = read::<Record>(&RealFiles, &data.join(RECORD_FILE))?;
-    look_at_all(data, node, configured, record.as_ref()).map(|_| ())
+    inspect_all(data, node, configured, record.as_ref()).map(|_| ())
 }
 
-/// Makes sure that each folder is the one that it should be, and takes new ones into use.
+/// Verifies the identity of each block directory, and initialises new ones.
 pub fn claim(
     data: &Path,
     node: [u8; 16],
     configured: &[BlockFolderConfig],
     random: &dyn Random,
-) -> Result<Vec<Claimed>, BlockFolderError> {
+) -> Result<Vec<ClaimedDir>, BlockFolderError> {
     let mut record = read::<Record>(&RealFiles, &data.join(RECORD_FILE))?;
-    let found = look_at_all(data, node, configured, record.as_ref())?;
+    let found = inspect_all(data, node, configured, record.as_ref())?;
     for emptied in found.iter().filter(|found| found.was_emptied) {
         tracing::error!(path = %emptied.path.display(), "{EMPTIED}");
     }
-    let home = match configured.is_empty() && is_on_disk_of(&data.join(DEFAULT_FOLDER), data) {
-        true => Home::BesideRows(data.to_owned()),
-        false => Home::Disk,
+    let location = match configured.is_empty() && is_on_disk_of(&data.join(DEFAULT_BLOCK_DIR), data) {
+        true => Location::InDataDir(data.to_owned()),
+        false => Location::Disk,
     };
-    let claims: Vec<Claimed> = found
+    let claims: Vec<ClaimedDir> = found
         .into_iter()
-        .map(|found| found.claimed(FolderId(node), home.clone(), random))
+        .map(|found| found.claimed(FolderId(node), location.clone(), random))
         .collect();
     let record = record.get_or_insert_default();
     record.beside_rows = None;
     for claimed in &claims {
-        take(claimed)?;
+        ensure_marker(claimed)?;
         record.folders.insert(claimed.marker.folder, claimed.path.clone());
-        if claimed.home != Home::Disk {
+        if claimed.location != Location::Disk {
             record.beside_rows = Some(claimed.marker.folder);
         }
     }
@@ -120,17 +122,21 @@ pub fn claim(
     Ok(claims)
 }
 
-/// What may be lost with a folder that is given up.
+/// What may be discarded when a block directory is declared lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Losing {
-    /// Nothing that is still there.
+pub enum AllowedLoss {
+    /// Nothing: the operation fails if the directory is present and may contain blocks.
     Nothing,
-    /// Blocks that it holds.
+    /// Any blocks that the directory contains.
     Blocks,
 }
 
-/// Declares the folder lost that was at `path`, and says which one that was.
-pub fn give_up(data: &Path, path: &Path, losing: Losing) -> Result<FolderId, BlockFolderError> {
+/// Declares the block directory recorded at `path` lost, and returns its ID.
+pub fn declare_block_directory_lost(
+    data: &Path,
+    path: &Path,
+    losing: AllowedLoss,
+) -> Result<FolderId, BlockFolderError> {
     let file = data.join(RECORD_FILE);
     let (mut record, path) = (read::<Record>(&RealFiles, &file)?.unwrap_or_default(), absolute(path)?);
     let Some(id) = record.at(&path) else {
@@ -138,7 +144,7 @@ pub fn give_up(data: &Path, path: &Path, losing: Losing) -> Result<FolderId, Blo
         let known = known.join(", ");
         return Err(BlockFolderError::NotOnRecord { path, known });
     };
-    if losing == Losing::Nothing && may_hold_blocks(&path, id) {
+    if losing == AllowedLoss::Nothing && may_hold_blocks(&path, id) {
         return Err(BlockFolderError::HoldsBlocks { path });
     }
     record.folders.remove(&id);
@@ -147,7 +153,7 @@ pub fn give_up(data: &Path, path: &Path, losing: Losing) -> Result<FolderId, Blo
     Ok(id)
 }
 
-/// Is the folder there, and not known to be empty? It may have lost its marker alone.
+/// Whether the directory is present and not known to be empty. It may have lost only its marker.
 fn may_hold_blocks(path: &Path, id: FolderId) -> bool {
     let Ok(files) = RootedFiles::open(path) else {
         return false;
@@ -162,55 +168,55 @@ fn may_hold_blocks(path: &Path, id: FolderId) -> bool {
         Ok(Some(_)) | Err(_) => return false,
     }
     let packing = Packing::from(&BlocksConfig::default());
-    match BlockFolder::open(Arc::new(files), path, 0, packing) {
-        Ok(folder) => {
-            let names = folder.list(None, 1);
+    match BlockDir::open(Arc::new(files), path, 0, packing) {
+        Ok(dir) => {
+            let names = dir.list(None, 1);
             !names.found.is_empty() || names.unread.is_some()
         }
         Err(_) => true,
     }
 }
 
-/// A folder of the configuration, as it was found.
-struct FoundFolder {
+/// The result of inspecting a configured directory.
+struct InspectedDir {
     path: PathBuf,
     capacity_bytes: Option<u64>,
     marker: Option<Marker>,
-    /// Somebody deleted what was in it, its marker too.
+    /// Whether its contents, including the marker, were deleted externally.
     was_emptied: bool,
 }
 
-impl FoundFolder {
-    fn claimed(self, node: FolderId, home: Home, random: &dyn Random) -> Claimed {
-        let mint = || {
-            let mut folder = FolderId([0; 16]);
-            random.fill(&mut folder.0);
-            Marker { node, folder }
+impl InspectedDir {
+    fn claimed(self, node: FolderId, location: Location, random: &dyn Random) -> ClaimedDir {
+        let new_marker = || {
+            let mut id = FolderId([0; 16]);
+            random.fill(&mut id.0);
+            Marker { node, folder: id }
         };
-        Claimed {
+        ClaimedDir {
             path: self.path,
             capacity_bytes: self.capacity_bytes,
-            marker: self.marker.unwrap_or_else(mint),
-            home,
+            marker: self.marker.unwrap_or_else(new_marker),
+            location,
         }
     }
 }
 
-impl Claimed {
-    /// Takes the folder into use again if somebody emptied or deleted it.
-    pub(super) fn make_again(&self) -> Result<(), BlockFolderError> {
-        let Home::BesideRows(data) = &self.home else {
+impl ClaimedDir {
+    /// Reinitialises the default block directory after it was emptied or deleted externally.
+    pub(super) fn recreate(&self) -> Result<(), BlockFolderError> {
+        let Location::InDataDir(data) = &self.location else {
             return Ok(());
         };
-        // Without the record, the data folder is not there itself.
+        // If the record is missing, the data directory itself is unavailable.
         if data.join(RECORD_FILE).exists() && is_on_disk_of(&self.path, data) {
-            take(self)?;
+            ensure_marker(self)?;
             tracing::error!(path = %self.path.display(), "{EMPTIED}");
         }
         Ok(())
     }
 
-    /// Puts the marker back into a folder that somebody emptied while it was in use.
+    /// Rewrites the marker of a directory that was emptied while in use.
     pub(super) fn mark_emptied(&self, files: &dyn Files) -> Result<(), BlockFolderError> {
         write(files, &self.path.join(MARKER_FILE), &self.marker)?;
         tracing::error!(path = %self.path.display(), "{EMPTIED}");
@@ -221,7 +227,7 @@ impl Claimed {
 const EMPTIED: &str = "block directory was emptied; it is back in use, and its blocks are being copied from other \
     nodes";
 
-/// Is this, or will it be when it is made, on the disk of the data folder that it is in, and mounted with it?
+/// Whether `path` is on the same mount as its data directory, or will be once it is created.
 fn is_on_disk_of(path: &Path, data: &Path) -> bool {
     match (mount_of(path), mount_of(data)) {
         (Ok(path), Ok(data)) => path == data,
@@ -230,8 +236,8 @@ fn is_on_disk_of(path: &Path, data: &Path) -> bool {
     }
 }
 
-/// The file system, and which mount of it: a folder of the same disk may be mounted here as well. Kernels before 5.8 do not tell
-/// the latter.
+/// The device and the mount ID, which distinguishes bind mounts of the same disk. Kernels before 5.8 report no mount
+/// ID.
 fn mount_of(path: &Path) -> Result<(u32, u32, u64), Errno> {
     let wanted = StatxFlags::BASIC_STATS | StatxFlags::MNT_ID;
     let seen = statx(CWD, path, AtFlags::empty(), wanted)?;
@@ -244,44 +250,45 @@ impl Record {
         folders.find(|(_, known)| *known == path).map(|(id, _)| *id)
     }
 
-    /// Which folder was emptied or deleted, rather than unmounted, if its marker is not at `path`.
+    /// Given that `path` has no marker, returns the ID of the directory there if it was emptied or deleted rather than
+    /// unmounted.
     fn emptied(&self, path: &Path, data: &Path) -> Option<FolderId> {
         let id = self.beside_rows.filter(|id| self.at(path) == Some(*id))?;
         is_on_disk_of(path, data).then_some(id)
     }
 }
 
-/// Finds every reason to refuse before anything is changed.
-fn look_at_all(
+/// Inspects and validates all directories before anything is changed.
+fn inspect_all(
     data: &Path,
     node: [u8; 16],
     configured: &[BlockFolderConfig],
     record: Option<&Record>,
-) -> Result<Vec<FoundFolder>, BlockFolderError> {
+) -> Result<Vec<InspectedDir>, BlockFolderError> {
     let none = Record::default();
-    let (own, known) = (absolute(&data.join(DEFAULT_FOLDER))?, record.unwrap_or(&none));
+    let (default_dir, known) = (absolute(&data.join(DEFAULT_BLOCK_DIR))?, record.unwrap_or(&none));
     let mut found = Vec::new();
     if configured.is_empty() {
-        let mut in_data = look_at(own.clone(), None)?;
+        let mut in_data = inspect(default_dir.clone(), None)?;
         if in_data.marker.is_none() {
-            let (node, emptied) = (FolderId(node), known.emptied(&own, data));
-            in_data.marker = emptied.map(|folder| Marker { node, folder });
+            let (node, emptied) = (FolderId(node), known.emptied(&default_dir, data));
+            in_data.marker = emptied.map(|id| Marker { node, folder: id });
             in_data.was_emptied = emptied.is_some();
         }
         found.push(in_data);
     }
-    for folder in configured {
-        found.push(look_at(absolute(&folder.path)?, Some(folder.capacity.0))?);
+    for dir in configured {
+        found.push(inspect(absolute(&dir.path)?, Some(dir.capacity.0))?);
     }
-    let here: BTreeSet<FolderId> = found
+    let present: BTreeSet<FolderId> = found
         .iter()
         .filter_map(|found| found.marker)
         .map(|marker| marker.folder)
         .collect();
     let data = || data.to_owned();
     for (position, seen) in found.iter().enumerate() {
-        let FoundFolder { path, marker, .. } = seen;
-        let is_same = |other: &&FoundFolder| other.path == *path || marker.is_some() && other.marker == *marker;
+        let InspectedDir { path, marker, .. } = seen;
+        let is_same = |other: &&InspectedDir| other.path == *path || marker.is_some() && other.marker == *marker;
         let (path, other) = (path.clone(), found[..position].iter().find(is_same));
         if let Some(other) = other.map(|other| other.path.clone()) {
             return Err(BlockFolderError::Twice { path, other });
@@ -290,12 +297,12 @@ fn look_at_all(
             Some(marker) if marker.node.0 != node => return Err(BlockFolderError::Foreign { path }),
             Some(marker) if known.given_up.contains(&marker.folder) => return Err(BlockFolderError::GivenUp { path }),
             Some(_) => {}
-            None => match known.at(&path).filter(|id| !here.contains(id)) {
+            None => match known.at(&path).filter(|id| !present.contains(id)) {
                 Some(id) => return Err(BlockFolderError::NotMounted { path, id, data: data() }),
-                // A node of before there were markers has its blocks where they always were.
-                None if path == own && record.is_none() => {}
+                // A node from a version without markers has its blocks in the default directory.
+                None if path == default_dir && record.is_none() => {}
                 None => {
-                    check_new(path.clone(), &own)?;
+                    check_new(path.clone(), &default_dir)?;
                     let capacity = Capacity(seen.capacity_bytes.unwrap_or_default());
                     capacity
                         .check()
@@ -304,20 +311,20 @@ fn look_at_all(
             },
         }
     }
-    let missing = known.folders.iter().find(|(id, _)| !here.contains(id));
+    let missing = known.folders.iter().find(|(id, _)| !present.contains(id));
     match missing.map(|(id, path)| (*id, path.clone())) {
         Some((id, path)) => Err(BlockFolderError::NotConfigured { path, id, data: data() }),
         None => Ok(found),
     }
 }
 
-fn look_at(path: PathBuf, capacity_bytes: Option<u64>) -> Result<FoundFolder, BlockFolderError> {
+fn inspect(path: PathBuf, capacity_bytes: Option<u64>) -> Result<InspectedDir, BlockFolderError> {
     let marker = match RootedFiles::open(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         Err(error) => return Err(BlockFolderError::Io { path, error }),
         Ok(files) => read_marker(&files, &path)?,
     };
-    Ok(FoundFolder {
+    Ok(InspectedDir {
         path,
         capacity_bytes,
         marker,
@@ -325,17 +332,18 @@ fn look_at(path: PathBuf, capacity_bytes: Option<u64>) -> Result<FoundFolder, Bl
     })
 }
 
-/// Only the node's own folder in its data folder is made here: any other says by being there that its disk is mounted.
-fn check_new(path: PathBuf, own: &Path) -> Result<(), BlockFolderError> {
+/// Checks that a new directory is empty. Only the default one may be missing: the existence of any other shows that its
+/// disk is mounted.
+fn check_new(path: PathBuf, default_dir: &Path) -> Result<(), BlockFolderError> {
     match RealFiles.list(&path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound && path == own => Ok(()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound && path == default_dir => Ok(()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Err(BlockFolderError::NotThere { path }),
         Err(error) => Err(BlockFolderError::Io { path, error }),
-        // Of a marker that a power cut left half written there is a file.
+        // A power failure may have left a partial marker.
         Ok(names)
             if names
                 .iter()
-                .all(|name| name == LOST_AND_FOUND || name == FRESH_MARKER_FILE) =>
+                .all(|name| name == LOST_AND_FOUND || name == TEMP_MARKER_FILE) =>
         {
             Ok(())
         }
@@ -343,21 +351,21 @@ fn check_new(path: PathBuf, own: &Path) -> Result<(), BlockFolderError> {
     }
 }
 
-/// Puts the marker where it is not yet, before the folder goes on record: should the power go in between, the marker is
-/// enough.
-fn take(claimed: &Claimed) -> Result<(), BlockFolderError> {
+/// Writes the marker if it is missing. This precedes the update of the record; after a power failure in between, the
+/// marker is sufficient.
+fn ensure_marker(claimed: &ClaimedDir) -> Result<(), BlockFolderError> {
     let path = &claimed.path;
     if !path.exists() {
-        let made = RealFiles
-            .create_folder(path)
-            .and_then(|()| RealFiles.sync_folder(parent(path)));
-        made.map_err(io_error(path))?;
+        let created = RealFiles
+            .create_dir(path)
+            .and_then(|()| RealFiles.sync_dir(parent(path)));
+        created.map_err(io_error(path))?;
     }
     let file = path.join(MARKER_FILE);
     match read::<Marker>(&RealFiles, &file)? {
         Some(found) if found == claimed.marker => Ok(()),
         Some(found) if found.node != claimed.marker.node => Err(BlockFolderError::Foreign { path: path.clone() }),
-        // It was made a moment ago, under another name of the same folder.
+        // The marker was just written through another path to the same directory.
         Some(_) => Err(BlockFolderError::Twice {
             path: path.clone(),
             other: path.clone(),
@@ -366,9 +374,9 @@ fn take(claimed: &Claimed) -> Result<(), BlockFolderError> {
     }
 }
 
-/// Whose folder it is, if it is anybody's.
-pub(super) fn read_marker(files: &dyn Files, folder: &Path) -> Result<Option<Marker>, BlockFolderError> {
-    read(files, &folder.join(MARKER_FILE))
+/// Reads the marker of a directory, if it has one.
+pub(super) fn read_marker(files: &dyn Files, dir: &Path) -> Result<Option<Marker>, BlockFolderError> {
+    read(files, &dir.join(MARKER_FILE))
 }
 
 fn read<T: for<'de> Deserialize<'de>>(files: &dyn Files, path: &Path) -> Result<Option<T>, BlockFolderError> {
@@ -398,9 +406,8 @@ mod tests {
     use super::*;
     use proptest::prelude::{any, proptest};
 
-    use trellis_env::choices::Choices;
-    use trellis_env::choices::is_kept_as_json;
-    use trellis_strategies::made;
+    use trellis_env::choices::{Choices, is_kept_as_json};
+    use trellis_strategies::from_choices;
 
     fn id(choices: &mut Choices) -> FolderId {
         FolderId(choices.any())
@@ -424,9 +431,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn marks_and_records_of_folders_come_back(
-            marker in made(marker),
-            record in made(record),
+        fn markers_and_records_round_trip(
+            marker in from_choices(marker),
+            record in from_choices(record),
             cut in any::<usize>(),
         ) {
             is_kept_as_json(&marker, cut);

@@ -1,10 +1,11 @@
-//! One disk of a node: its block folder while it is there, and the reason while it is not.
+//! One disk of a node: its block directory while it is online, and the reason while it is offline.
 //!
-//! A disk goes out of use when something else, or nothing, lies at its path, when its marker is gone, or when reads keep
-//! failing. Its blocks are then missing here, and other nodes have them. It comes back by itself when its folder does.
-//! After failed reads it must have been gone in between: what the kernel keeps of a file system that met errors is not to
-//! be trusted, and only a new mount forgets it. The same goes for writing to a folder that closed itself after an
-//! I/O error. A folder that was only mounted read-only is written again as soon as it is writable.
+//! A disk goes offline when its path no longer leads to it, when its marker disappears, or when reads keep failing. Its
+//! blocks are then read from other nodes. It returns automatically when its directory does.
+//!
+//! After read failures, or an I/O error that closed the directory for writing, the disk must be remounted first,
+//! because the kernel's cache of a failed file system is unreliable until then. A directory that was merely mounted
+//! read-only accepts writes as soon as it is writable.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -13,89 +14,89 @@ use std::{fmt, io};
 use serde::{Deserialize, Serialize};
 
 use super::block_files::BlockSetup;
-use super::claim::{Claimed, Home, LOST_AND_FOUND, read_marker};
-use super::order::Entrant;
+use super::claim::{ClaimedDir, LOST_AND_FOUND, Location, read_marker};
+use super::order::WeightedDisk;
 use crate::OpenError;
-use crate::blocks::folder::BlockFolder;
+use crate::blocks::directory::BlockDir;
 use crate::blocks::packing::Packing;
+use crate::data_dir::block_dirs::BlockFolderError;
 use crate::files::Files;
-use crate::folder::block_folders::BlockFolderError;
 
-/// Blocks that could not be read, with none between them that could, after which a disk counts as dead.
+/// The number of consecutive unreadable blocks after which a disk is considered failed.
 const UNREADABLE_MAX: usize = 8;
 
-/// Looks at which a folder that was emptied must not have changed before it is used again, if anything is left in it.
-const QUIET_LOOKS: u32 = 60;
+/// The number of polls for which a partly emptied directory must stay unchanged before it is used again.
+const QUIET_POLLS: u32 = 60;
 
 const DETACHED: &str = "its disk was unmounted or replaced on the host, but this service still sees it through a \
     bind mount of systemd. Restart the node before you remove the disk, and list the disk's mount point, not a \
     directory on it, in the service's `ReadWritePaths=`";
 
-/// Opens the files below a folder; the tests have disks of their own.
+/// Opens the file system below a directory. Tests substitute one that injects faults.
 pub(super) type OpenFiles = dyn Fn(&Path) -> io::Result<Arc<dyn Files>> + Send + Sync;
 
-/// See the module.
+/// A block directory and its availability.
 pub(super) struct Disk {
-    claimed: Claimed,
+    claimed: ClaimedDir,
     open: Arc<OpenFiles>,
     min_free_bytes: u64,
     packing: Packing,
-    /// The machine had the folder at the same path when the node started: it is noticed when that is over. Elsewhere, as in a
-    /// container, the two views never had to do with each other.
-    is_the_machines: bool,
+    /// Whether the host saw the same directory at this path at startup. Only then does a later difference indicate an
+    /// unmount: in a container, for example, the two mount namespaces never agree.
+    is_host_mount: bool,
     state: Mutex<State>,
 }
 
 #[derive(Clone)]
 enum State {
-    InUse(Arc<BlockFolder>),
-    Away(Absence),
+    InUse(Arc<BlockDir>),
+    Offline(Outage),
 }
 
 /// Why a disk is not in use.
 #[derive(Clone)]
-struct Absence {
+struct Outage {
     why: String,
-    /// Requests that were under way may still hold it.
-    left: Weak<BlockFolder>,
-    returns: Returns,
+    /// The old directory, which requests in flight may still be using.
+    old_dir: Weak<BlockDir>,
+    return_condition: ReturnCondition,
 }
 
 /// When a disk may be used again.
 #[derive(Clone)]
-enum Returns {
-    /// As soon as it is seen.
-    WhenSeen,
-    /// As soon as it is seen, after it was not.
-    AfterItWasGone,
-    /// When the person who empties it is done.
+enum ReturnCondition {
+    /// As soon as it is present.
+    WhenPresent,
+    /// Once it has been absent and is present again.
+    AfterRemount,
+    /// Once the external deletion of its contents has finished.
     OnceEmptied(Emptied),
 }
 
-/// A folder that somebody emptied while it was in use, marker and all. They may not be done yet.
+/// A directory whose marker was deleted while it was in use. The deletion of its contents may still be in progress.
 #[derive(Clone)]
 struct Emptied {
-    /// With them it is known whether it is still there.
+    /// The open directory, which shows whether it is still mounted.
     files: Arc<dyn Files>,
-    /// What was in it at the last look.
+    /// Its entries at the last poll.
     names: Vec<String>,
-    /// At how many looks in a row nothing had changed.
+    /// The number of consecutive polls that found no change.
     quiet: u32,
 }
 
-/// Why files are not those of a disk.
-enum Unfit {
-    /// They are somebody else's, or nobody's.
+/// Why a directory cannot be confirmed as the claimed one.
+enum MountError {
+    /// The path leads to another directory, or to none.
     Gone(String),
-    /// The disk's marker is not there: nothing is mounted, or somebody emptied the folder.
+    /// The marker is missing: the disk is not mounted, or the directory was emptied.
     Unmarked,
-    /// That could not be found out.
+    /// The check itself failed.
     Unknown(String),
 }
 
-/// The result of a look at a disk.
+/// The result of polling a disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Look {
+pub(super) enum PollOutcome {
     Unchanged,
     Changed,
 }
@@ -116,35 +117,35 @@ pub enum FolderState {
 }
 
 impl Disk {
-    /// Opens the folder, which is there.
-    pub fn open(claimed: Claimed, open: Arc<OpenFiles>, setup: &BlockSetup) -> Result<Self, OpenError> {
+    /// Opens a claimed directory.
+    pub(super) fn open(claimed: ClaimedDir, open: Arc<OpenFiles>, setup: &BlockSetup) -> Result<Self, OpenError> {
         let files = open(&claimed.path).map_err(OpenError::io(&claimed.path))?;
-        // It was looked at by its path; from now on these files are held on to.
-        if let Err(unfit) = check(&claimed, &files) {
-            return Err(OpenError::io(&claimed.path)(io::Error::other(unfit.to_string())));
+        // The claim was checked by path. Check it again through the handle, which is used from now on.
+        if let Err(problem) = check(&claimed, &files) {
+            return Err(OpenError::io(&claimed.path)(io::Error::other(problem.to_string())));
         }
-        let is_the_machines = claimed.home == Home::Disk && files.is_where_the_machine_has_it() == Some(true);
+        let is_host_mount = claimed.location == Location::Disk && files.matches_host_mount() == Some(true);
         let (min_free_bytes, packing) = (setup.min_free_bytes, Packing::from(&setup.config));
-        let folder = BlockFolder::open(files, &claimed.path, min_free_bytes, packing)?;
+        let dir = BlockDir::open(files, &claimed.path, min_free_bytes, packing)?;
         Ok(Disk {
             claimed,
             open,
             min_free_bytes,
             packing,
-            is_the_machines,
-            state: Mutex::new(State::InUse(Arc::new(folder))),
+            is_host_mount,
+            state: Mutex::new(State::InUse(Arc::new(dir))),
         })
     }
 
-    /// Its folder, if it is in use.
-    pub fn folder(&self) -> Option<Arc<BlockFolder>> {
+    /// The block directory, unless the disk is offline.
+    pub(super) fn dir(&self) -> Option<Arc<BlockDir>> {
         match &*self.state() {
-            State::InUse(folder) => Some(folder.clone()),
-            State::Away(_) => None,
+            State::InUse(dir) => Some(dir.clone()),
+            State::Offline(_) => None,
         }
     }
 
-    pub fn path(&self) -> &Path {
+    pub(super) fn path(&self) -> &Path {
         &self.claimed.path
     }
 
@@ -152,96 +153,106 @@ impl Disk {
         self.claimed.capacity_bytes
     }
 
-    pub(super) fn entrant(&self) -> Entrant {
-        Entrant {
+    pub(super) fn weighted(&self) -> WeightedDisk {
+        WeightedDisk {
             id: self.claimed.marker.folder,
             weight: self.claimed.capacity_bytes.unwrap_or(1),
         }
     }
 
-    pub fn how(&self) -> FolderState {
+    pub(super) fn dir_state(&self) -> FolderState {
         match &*self.state() {
-            State::InUse(folder) => match folder.closed() {
+            State::InUse(dir) => match dir.closed() {
                 Some(why) => FolderState::ReadOnly(why),
                 None => FolderState::InUse,
             },
-            State::Away(Absence { why, returns, .. }) => match returns {
-                Returns::OnceEmptied(_) => FolderState::Emptied(why.clone()),
-                Returns::WhenSeen | Returns::AfterItWasGone => FolderState::Away(why.clone()),
+            State::Offline(Outage {
+                why, return_condition, ..
+            }) => match return_condition {
+                ReturnCondition::OnceEmptied(_) => FolderState::Emptied(why.clone()),
+                ReturnCondition::WhenPresent | ReturnCondition::AfterRemount => FolderState::Away(why.clone()),
             },
         }
     }
 
-    /// Finds out whether the disk went away or came back. Only one thread looks; nobody waits for it.
-    pub fn look(&self) -> Look {
+    /// Checks whether the disk went offline or returned. Only one thread calls this, and no lock is held during I/O.
+    pub(super) fn poll(&self) -> PollOutcome {
         let before = self.state().clone();
         let after = match &before {
-            State::InUse(folder) => self.absence(folder).map(State::Away),
-            State::Away(absence) => self.come_back(absence),
+            State::InUse(dir) => self.outage(dir).map(State::Offline),
+            State::Offline(outage) => self.try_reopen(outage),
         };
         let Some(after) = after else {
-            let has_resumed = matches!(&before, State::InUse(folder) if folder.follow_mount());
-            return if has_resumed { Look::Changed } else { Look::Unchanged };
+            let has_resumed = matches!(&before, State::InUse(dir) if dir.follow_mount());
+            return if has_resumed {
+                PollOutcome::Changed
+            } else {
+                PollOutcome::Unchanged
+            };
         };
         let is_change = matches!(
             (&before, &after),
-            (State::InUse(_), State::Away(_)) | (State::Away(_), State::InUse(_))
+            (State::InUse(_), State::Offline(_)) | (State::Offline(_), State::InUse(_))
         );
         *self.state() = after;
-        if is_change { Look::Changed } else { Look::Unchanged }
+        if is_change {
+            PollOutcome::Changed
+        } else {
+            PollOutcome::Unchanged
+        }
     }
 
-    /// Why a folder that is in use cannot be any more; nothing if it can.
-    fn absence(&self, folder: &Arc<BlockFolder>) -> Option<Absence> {
+    /// Why a directory in use must go offline, if it must.
+    fn outage(&self, dir: &Arc<BlockDir>) -> Option<Outage> {
         let path = self.path().display();
-        let is_unreadable = folder.unreadable_in_a_row() >= UNREADABLE_MAX;
-        // Where that cannot be found out, reads will tell.
-        let (why, returns) = match self.check(folder.files()) {
-            Err(Unfit::Gone(why)) => (why, Returns::WhenSeen),
-            Err(Unfit::Unmarked) if folder.closed().is_none() && !is_unreadable => {
+        let is_unreadable = dir.consecutive_read_failures() >= UNREADABLE_MAX;
+        // If the check itself fails, only failing reads take the disk offline.
+        let (why, return_condition) = match self.check(dir.files()) {
+            Err(MountError::Gone(why)) => (why, ReturnCondition::WhenPresent),
+            Err(MountError::Unmarked) if dir.closed().is_none() && !is_unreadable => {
                 let emptied = Emptied {
-                    files: folder.files().clone(),
+                    files: dir.files().clone(),
                     names: Vec::new(),
                     quiet: 0,
                 };
                 let why = "it was emptied, and will be used again once its contents stop changing".to_owned();
-                (why, Returns::OnceEmptied(emptied))
+                (why, ReturnCondition::OnceEmptied(emptied))
             }
-            Err(unfit @ Unfit::Unmarked) => (unfit.to_string(), Returns::AfterItWasGone),
-            Ok(()) | Err(Unfit::Unknown(_)) if is_unreadable => {
+            Err(problem @ MountError::Unmarked) => (problem.to_string(), ReturnCondition::AfterRemount),
+            Ok(()) | Err(MountError::Unknown(_)) if is_unreadable => {
                 let why = format!("{UNREADABLE_MAX} consecutive blocks could not be read; check the kernel log");
-                (why, Returns::AfterItWasGone)
+                (why, ReturnCondition::AfterRemount)
             }
-            Ok(()) | Err(Unfit::Unknown(_)) => return None,
+            Ok(()) | Err(MountError::Unknown(_)) => return None,
         };
         tracing::error!(%path, %why, "block directory is out of use; its blocks are unavailable on this node");
-        Some(Absence {
+        Some(Outage {
             why,
-            left: Arc::downgrade(folder),
-            returns,
+            old_dir: Arc::downgrade(dir),
+            return_condition,
         })
     }
 
-    /// What becomes of a disk that was away; nothing if that is as before.
-    fn come_back(&self, absence: &Absence) -> Option<State> {
+    /// The new state of an offline disk, or `None` if it is unchanged.
+    fn try_reopen(&self, outage: &Outage) -> Option<State> {
         let opened = (self.open)(self.path()).map_err(|error| {
             let is_gone = error.kind() == io::ErrorKind::NotFound;
-            let unfit = if is_gone { Unfit::Gone } else { Unfit::Unknown };
-            unfit(error.to_string())
+            let problem = if is_gone { MountError::Gone } else { MountError::Unknown };
+            problem(error.to_string())
         });
         let files = match opened.and_then(|files| self.check(&files).map(|()| files)) {
             Ok(files) => files,
-            Err(Unfit::Unknown(_)) => return None,
-            Err(unfit) => return self.still_away(absence, &unfit).map(State::Away),
+            Err(MountError::Unknown(_)) => return None,
+            Err(problem) => return self.update_outage(outage, &problem).map(State::Offline),
         };
-        if matches!(absence.returns, Returns::AfterItWasGone) || absence.left.strong_count() > 0 {
+        if matches!(outage.return_condition, ReturnCondition::AfterRemount) || outage.old_dir.strong_count() > 0 {
             return None;
         }
         let path = self.path().display();
-        match BlockFolder::open(files, self.path(), self.min_free_bytes, self.packing) {
-            Ok(folder) => {
+        match BlockDir::open(files, self.path(), self.min_free_bytes, self.packing) {
+            Ok(dir) => {
                 tracing::info!(%path, "block directory is back in use");
-                Some(State::InUse(Arc::new(folder)))
+                Some(State::InUse(Arc::new(dir)))
             }
             Err(error) => {
                 tracing::debug!(%path, %error, "block directory cannot be used yet");
@@ -250,51 +261,57 @@ impl Disk {
         }
     }
 
-    /// What is known of a disk now that is not there yet; nothing if that cannot be found out.
-    fn still_away(&self, absence: &Absence, unfit: &Unfit) -> Option<Absence> {
-        // The data folder's own disk cannot be away while the node runs: it is as bad as it was.
-        if matches!(absence.returns, Returns::AfterItWasGone) && self.claimed.home != Home::Disk {
+    /// Updates the reason for a disk that is still offline. Returns `None` if there is no new information.
+    fn update_outage(&self, outage: &Outage, problem: &MountError) -> Option<Outage> {
+        // The disk of the data directory cannot be remounted while the node runs, so it remains failed.
+        if matches!(outage.return_condition, ReturnCondition::AfterRemount) && self.claimed.location != Location::Disk {
             return None;
         }
-        let (why, returns) = match (&absence.returns, unfit) {
-            (Returns::OnceEmptied(emptied), Unfit::Unmarked) if emptied.files.is_at_its_path().ok()? => {
-                self.after_emptying(absence, emptied)?
+        let (why, return_condition) = match (&outage.return_condition, problem) {
+            (ReturnCondition::OnceEmptied(emptied), MountError::Unmarked) if emptied.files.is_at_its_path().ok()? => {
+                self.after_emptying(outage, emptied)?
             }
-            // The next look finds it there.
-            (returns, _) => match (self.claimed.make_again(), returns) {
-                (Err(error), _) => (unusable(&error), Returns::WhenSeen),
-                (Ok(()), Returns::OnceEmptied(_)) => (unfit.to_string(), Returns::WhenSeen),
-                (Ok(()), Returns::WhenSeen | Returns::AfterItWasGone) => (absence.why.clone(), Returns::WhenSeen),
+            // If the directory is recreated, the next poll finds it.
+            (return_condition, _) => match (self.claimed.recreate(), return_condition) {
+                (Err(error), _) => (unusable(&error), ReturnCondition::WhenPresent),
+                (Ok(()), ReturnCondition::OnceEmptied(_)) => (problem.to_string(), ReturnCondition::WhenPresent),
+                (Ok(()), ReturnCondition::WhenPresent | ReturnCondition::AfterRemount) => {
+                    (outage.why.clone(), ReturnCondition::WhenPresent)
+                }
             },
         };
-        if why != absence.why {
+        if why != outage.why {
             tracing::error!(path = %self.path().display(), %why, "block directory remains out of use");
         }
-        let left = absence.left.clone();
-        Some(Absence { why, left, returns })
+        let old_dir = outage.old_dir.clone();
+        Some(Outage {
+            why,
+            old_dir,
+            return_condition,
+        })
     }
 
-    /// A folder that was emptied gets its marker back, and is used at the next look, when the person who empties it
-    /// seems to be done. A folder within it may take them long.
-    fn after_emptying(&self, absence: &Absence, emptied: &Emptied) -> Option<(String, Returns)> {
+    /// Rewrites the marker of an emptied directory once the deletion appears to have finished, so that the next poll
+    /// accepts it. A directory with entries waits longer, because deleting one subdirectory can take a long time.
+    fn after_emptying(&self, outage: &Outage, emptied: &Emptied) -> Option<(String, ReturnCondition)> {
         let files = emptied.files.clone();
         let mut names = files.list(self.path()).ok()?;
         names.retain(|name| name != LOST_AND_FOUND);
         let quiet = if names == emptied.names { emptied.quiet + 1 } else { 0 };
-        let enough = if names.is_empty() { 1 } else { QUIET_LOOKS };
-        let is_done = quiet >= enough && absence.left.strong_count() == 0;
+        let enough = if names.is_empty() { 1 } else { QUIET_POLLS };
+        let is_done = quiet >= enough && outage.old_dir.strong_count() == 0;
         let why = match is_done.then(|| self.claimed.mark_emptied(files.as_ref())) {
             Some(Err(error)) => unusable(&error),
-            Some(Ok(())) | None => absence.why.clone(),
+            Some(Ok(())) | None => outage.why.clone(),
         };
-        Some((why, Returns::OnceEmptied(Emptied { files, names, quiet })))
+        Some((why, ReturnCondition::OnceEmptied(Emptied { files, names, quiet })))
     }
 
-    /// Are these the files of the disk, and does the machine have it where this process sees it?
-    fn check(&self, files: &Arc<dyn Files>) -> Result<(), Unfit> {
+    /// Checks that `files` is the claimed directory, and that the host still has it mounted at the same path.
+    fn check(&self, files: &Arc<dyn Files>) -> Result<(), MountError> {
         check(&self.claimed, files)?;
-        match self.is_the_machines && files.is_where_the_machine_has_it() == Some(false) {
-            true => Err(Unfit::Gone(DETACHED.to_owned())),
+        match self.is_host_mount && files.matches_host_mount() == Some(false) {
+            true => Err(MountError::Gone(DETACHED.to_owned())),
             false => Ok(()),
         }
     }
@@ -308,27 +325,29 @@ fn unusable(error: &BlockFolderError) -> String {
     format!("it cannot be used again: {error}")
 }
 
-/// Are these the files of the folder that was claimed, and at its path?
-fn check(claimed: &Claimed, files: &Arc<dyn Files>) -> Result<(), Unfit> {
+/// Checks that `files` is the claimed directory, and is still at its path.
+fn check(claimed: &ClaimedDir, files: &Arc<dyn Files>) -> Result<(), MountError> {
     let is_at_its_path = files.is_at_its_path();
-    if !is_at_its_path.map_err(|error| Unfit::Unknown(error.to_string()))? {
-        return Err(Unfit::Gone(
+    if !is_at_its_path.map_err(|error| MountError::Unknown(error.to_string()))? {
+        return Err(MountError::Gone(
             "its file system is no longer mounted at its path".to_owned(),
         ));
     }
     match read_marker(files.as_ref(), &claimed.path) {
         Ok(Some(marker)) if marker == claimed.marker => Ok(()),
-        Ok(Some(_)) => Err(Unfit::Gone("a different block directory is at its path".to_owned())),
-        Ok(None) => Err(Unfit::Unmarked),
-        Err(error) => Err(Unfit::Unknown(error.to_string())),
+        Ok(Some(_)) => Err(MountError::Gone(
+            "a different block directory is at its path".to_owned(),
+        )),
+        Ok(None) => Err(MountError::Unmarked),
+        Err(error) => Err(MountError::Unknown(error.to_string())),
     }
 }
 
-impl fmt::Display for Unfit {
+impl fmt::Display for MountError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Unfit::Gone(why) | Unfit::Unknown(why) => f.write_str(why),
-            Unfit::Unmarked => f.write_str("its marker file is missing; it is not mounted, or was emptied"),
+            MountError::Gone(why) | MountError::Unknown(why) => f.write_str(why),
+            MountError::Unmarked => f.write_str("its marker file is missing; it is not mounted, or was emptied"),
         }
     }
 }
@@ -343,15 +362,15 @@ impl fmt::Display for FolderState {
     }
 }
 
-/// A block folder as operators see it.
+/// The status of a block directory, as reported to operators.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct FolderSeen {
-    /// Where it is.
+pub struct BlockDirectoryInfo {
+    /// The path of the directory.
     pub path: PathBuf,
-    /// What the configuration says that it is for, if it says so.
+    /// The configured capacity, if any.
     pub capacity_bytes: Option<u64>,
-    /// What may still be written to its file system, but for the reserve; nothing if it is away.
+    /// The free space of its file system above the reserve, or `None` if it is offline.
     pub free_bytes: Option<u64>,
-    /// How it is.
+    /// The state of the directory.
     pub how: FolderState,
 }

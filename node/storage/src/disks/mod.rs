@@ -1,12 +1,12 @@
-//! The disks of one node, as one block store.
+//! Combines the disks of one node into one block store.
 //!
-//! A block belongs on the first disk of its [`order`]; on the next one while that is full or away. So it is looked for on
-//! all of them, in that order, and nearly always found at once. What lies elsewhere than it belongs, because a disk was
-//! full, came back or joined, is moved by [`Disks::settle`], which the scrub calls for every block that it reads. The
-//! scrub reads all blocks anyway, at a pace that clients do not notice, so it moves them too.
+//! A block's *preferred* disk is the first in its `order`. While that disk is full or offline, the block is stored on
+//! the next one. Reads try all disks in that order, and almost always succeed on the first. `Disks::rebalance` moves
+//! a block to its preferred disk. The scrub calls it for every block, because it reads them all anyway, at a rate that
+//! does not affect clients.
 //!
-//! Everything here blocks; [`crate::BlockFiles`] calls it from a pool. Of one block, puts, removals and settlings come one
-//! after the other: the keeper of the node's blocks holds the block's lock.
+//! These methods block, and [`crate::BlockFiles`] calls them from a thread pool. The caller must hold a lock per block,
+//! so that its puts, removals and moves never overlap.
 
 pub(crate) mod block_files;
 pub mod claim;
@@ -26,37 +26,37 @@ use std::sync::Arc;
 use bytes::Bytes;
 use trellis_env::Random;
 
-use crate::blocks::folder::{BlockFolder, STRETCH_BYTES};
+use crate::blocks::directory::{BlockDir, CHUNK_BYTES};
 use crate::blocks::{Block, BlockName, BlockNames, BlocksError, CachedBlock};
+use crate::data_dir::OpenError;
 use crate::files::Files;
-use crate::folder::OpenError;
 use block_files::BlockSetup;
-use disk::{Disk, Look, OpenFiles};
+use disk::{Disk, OpenFiles, PollOutcome};
 use open_blocks::OpenBlocks;
-use order::{Entrant, order};
+use order::{WeightedDisk, order};
 use rooted::RootedFiles;
 
-pub use claim::check as check_block_folders;
-pub use claim::{BlockFolderConfig, Losing, give_up};
-pub use disk::{FolderSeen, FolderState};
+pub use claim::check as check_block_dirs;
+pub use claim::{AllowedLoss, BlockFolderConfig, declare_block_directory_lost};
+pub use disk::{BlockDirectoryInfo, FolderState};
 
-/// See the module.
+/// All block directories of a node.
 pub(crate) struct Disks {
     disks: Vec<Disk>,
-    /// The same, as they enter for a block.
-    entrants: Vec<Entrant>,
+    /// The ID and weight of each disk, in the same order.
+    weighted_disks: Vec<WeightedDisk>,
     open: OpenBlocks,
 }
 
 impl Disks {
-    /// Opens the block folders of the node in `data`; new ones are taken into use.
-    pub fn open(data: &Path, setup: &BlockSetup, random: &dyn Random) -> Result<Self, OpenError> {
+    /// Opens the block directories of the node in `data`, and initialises new ones.
+    pub(crate) fn open(data: &Path, setup: &BlockSetup, random: &dyn Random) -> Result<Self, OpenError> {
         let open = |path: &Path| -> io::Result<Arc<dyn Files>> { Ok(Arc::new(RootedFiles::open(path)?)) };
-        Self::open_by(Arc::new(open), data, setup, random)
+        Self::open_with(Arc::new(open), data, setup, random)
     }
 
-    /// The same, with another way to their files.
-    pub(crate) fn open_by(
+    /// Like [`Self::open`], with a custom file system.
+    pub(crate) fn open_with(
         open: Arc<OpenFiles>,
         data: &Path,
         setup: &BlockSetup,
@@ -68,59 +68,63 @@ impl Disks {
     }
 
     fn of(disks: Vec<Disk>) -> Self {
-        let entrants = disks.iter().map(Disk::entrant).collect();
+        let weighted_disks = disks.iter().map(Disk::weighted).collect();
         let open = OpenBlocks::new();
-        Disks { disks, entrants, open }
+        Disks {
+            disks,
+            weighted_disks,
+            open,
+        }
     }
 
-    /// How many there are.
-    pub fn count(&self) -> usize {
+    /// The number of disks.
+    pub(crate) fn count(&self) -> usize {
         self.disks.len()
     }
 
-    pub(crate) fn is_any_away(&self) -> bool {
-        self.disks.iter().any(|disk| disk.folder().is_none())
+    pub(crate) fn is_any_offline(&self) -> bool {
+        self.disks.iter().any(|disk| disk.dir().is_none())
     }
 
-    /// The disks, the one where the block belongs first.
+    /// The disks in the block's order of preference.
     fn ordered(&self, name: BlockName) -> impl Iterator<Item = &Disk> {
-        order(name, &self.entrants)
+        order(name, &self.weighted_disks)
             .into_iter()
             .map(|position| &self.disks[position])
     }
 
-    /// Those of them that are in use.
-    fn folders(&self, name: BlockName) -> Vec<Arc<BlockFolder>> {
-        self.ordered(name).filter_map(Disk::folder).collect()
+    /// The online directories in the block's order of preference.
+    fn dirs(&self, name: BlockName) -> Vec<Arc<BlockDir>> {
+        self.ordered(name).filter_map(Disk::dir).collect()
     }
 
-    /// Those that new blocks may be brought to.
-    fn takers(&self, name: BlockName) -> Vec<Arc<BlockFolder>> {
-        let taking = self.ordered(name).filter(|disk| disk.entrant().weight > 0);
-        taking.filter_map(Disk::folder).collect()
+    /// The online directories with a nonzero capacity, in the block's order of preference.
+    fn targets(&self, name: BlockName) -> Vec<Arc<BlockDir>> {
+        let taking = self.ordered(name).filter(|disk| disk.weighted().weight > 0);
+        taking.filter_map(Disk::dir).collect()
     }
 
-    pub fn put(&self, block: &Block) -> Result<(), BlocksError> {
+    pub(crate) fn put(&self, block: &Block) -> Result<(), BlocksError> {
         block.check()?;
         let name = block.name();
-        // Where it lies already it is verified, and healed if need be.
-        let mut homes = match self.count() {
+        // Prefer a disk that already has the block, so that its copy is verified and repaired if necessary.
+        let mut candidates = match self.count() {
             1 => Vec::new(),
             _ => self.holders(name),
         };
-        homes.extend(self.takers(name));
-        put_into_first(&homes, block).unwrap_or_else(|| Err(self.away(name)))
+        candidates.extend(self.targets(name));
+        put_into_first(&candidates, block).unwrap_or_else(|| Err(self.offline_error(name)))
     }
 
-    /// Is there a disk that takes blocks?
-    pub fn check_open(&self) -> Result<(), BlocksError> {
-        let takers = self.disks.iter().filter(|disk| disk.entrant().weight > 0);
-        let takers: Vec<Arc<BlockFolder>> = takers.filter_map(Disk::folder).collect();
-        // Nothing if a single one is open.
-        let closed = takers.iter().map(|taker| taker.closed()).min().flatten();
+    /// Fails unless at least one disk accepts writes.
+    pub(crate) fn check_open(&self) -> Result<(), BlocksError> {
+        let targets = self.disks.iter().filter(|disk| disk.weighted().weight > 0);
+        let targets: Vec<Arc<BlockDir>> = targets.filter_map(Disk::dir).collect();
+        // `None` sorts first, so the result is `None` if any directory is open.
+        let closed = targets.iter().map(|target| target.closed()).min().flatten();
         match closed {
             Some(why) => Err(BlocksError::Closed(why)),
-            None if takers.is_empty() => Err(BlocksError::Away {
+            None if targets.is_empty() => Err(BlocksError::Away {
                 folder: self
                     .disks
                     .first()
@@ -131,46 +135,47 @@ impl Disks {
         }
     }
 
-    pub fn get(&self, name: BlockName) -> Result<Option<Bytes>, BlocksError> {
-        self.first(name, |folder| folder.get(name))
+    pub(crate) fn get(&self, name: BlockName) -> Result<Option<Bytes>, BlocksError> {
+        self.first(name, |dir| dir.get(name))
     }
 
-    pub fn read_within(&self, name: BlockName, within: &Range<usize>) -> Result<Option<Bytes>, BlocksError> {
-        self.first(name, |folder| folder.read_within(name, within.clone()))
+    pub(crate) fn read_within(&self, name: BlockName, within: &Range<usize>) -> Result<Option<Bytes>, BlocksError> {
+        self.first(name, |dir| dir.read_within(name, within.clone()))
     }
 
-    /// The only thing here that does not block.
-    pub fn cached(&self, name: BlockName, length: usize, within: &Range<usize>) -> Option<CachedBlock> {
+    /// Looks for the block in the page cache. This never waits for a disk.
+    pub(crate) fn cached(&self, name: BlockName, length: usize, within: &Range<usize>) -> Option<CachedBlock> {
         let open = || {
-            let mut folders = self.folders(name).into_iter();
-            folders.find_map(|folder| folder.cached(name, length, within))
+            let mut dirs = self.dirs(name).into_iter();
+            dirs.find_map(|dir| dir.cached(name, length, within))
         };
-        match within.len() <= STRETCH_BYTES {
+        match within.len() <= CHUNK_BYTES {
             true => self.open.get_or(name, open),
             false => open(),
         }
     }
 
-    pub fn has(&self, name: BlockName) -> Result<bool, BlocksError> {
+    pub(crate) fn has(&self, name: BlockName) -> Result<bool, BlocksError> {
         Ok(self.size(name)?.is_some())
     }
 
-    pub fn size(&self, name: BlockName) -> Result<Option<u64>, BlocksError> {
-        self.first(name, |folder| folder.size(name))
+    pub(crate) fn size(&self, name: BlockName) -> Result<Option<u64>, BlocksError> {
+        self.first(name, |dir| dir.size(name))
     }
 
-    /// What the first disk says that has the block. A disk that fails or is away matters only if no other has it; but then
-    /// nobody can say that the block is not here.
+    /// Returns the result from the first disk that has the block. A failed or offline disk causes an error only if no
+    /// other disk has it, because the block cannot then be reported as absent.
     fn first<T>(
         &self,
         name: BlockName,
-        ask: impl Fn(&BlockFolder) -> Result<Option<T>, BlocksError>,
+        read: impl Fn(&BlockDir) -> Result<Option<T>, BlocksError>,
     ) -> Result<Option<T>, BlocksError> {
-        let folders = self.folders(name);
+        let dirs = self.dirs(name);
         let mut failed = None;
-        // Twice, if there are several: a block that is being settled is first at its new place, then no more at the old one.
-        for folder in folders.iter().chain(folders.iter().filter(|_| self.count() > 1)) {
-            match ask(folder) {
+        // With several disks, search twice: a concurrent move can add the block to a disk that was already searched,
+        // and then remove it from the next.
+        for dir in dirs.iter().chain(dirs.iter().filter(|_| self.count() > 1)) {
+            match read(dir) {
                 Ok(None) => {}
                 Ok(found) => return Ok(found),
                 Err(error) => failed = failed.or(Some(error)),
@@ -178,34 +183,34 @@ impl Disks {
         }
         match failed {
             Some(error) => Err(error),
-            None if folders.len() < self.count() => Err(self.away(name)),
+            None if dirs.len() < self.count() => Err(self.offline_error(name)),
             None => Ok(None),
         }
     }
 
-    /// A disk that is away may hold the block as well: until it is back, or given up, nobody can say that the block is gone.
-    pub fn remove(&self, name: BlockName) -> Result<(), BlocksError> {
-        for folder in self.folders(name) {
-            // Removed even where it is not seen: an earlier process may have done so and died before it was on disk.
-            if folder.closed().is_none() || !matches!(folder.has(name), Ok(false)) {
-                folder.remove(name)?;
+    /// Removes the block from all online disks. Fails if a disk is offline, because that disk may still hold the block.
+    pub(crate) fn remove(&self, name: BlockName) -> Result<(), BlocksError> {
+        for dir in self.dirs(name) {
+            // Remove it even if it appears absent: an earlier process may have removed it and crashed before syncing.
+            if dir.closed().is_none() || !matches!(dir.has(name), Ok(false)) {
+                dir.remove(name)?;
             }
         }
-        match self.is_any_away() {
-            true => Err(self.away(name)),
+        match self.is_any_offline() {
+            true => Err(self.offline_error(name)),
             false => Ok(()),
         }
     }
 
-    pub fn list(&self, after: Option<BlockName>, limit: usize) -> BlockNames {
+    pub(crate) fn list(&self, after: Option<BlockName>, limit: usize) -> BlockNames {
         let (mut found, mut unread) = (BTreeSet::new(), None);
         for disk in &self.disks {
-            let Some(folder) = disk.folder() else {
-                let folder = disk.path().to_owned();
-                unread = Some(BlocksError::Away { folder });
+            let Some(dir) = disk.dir() else {
+                let dir = disk.path().to_owned();
+                unread = Some(BlocksError::Away { folder: dir });
                 continue;
             };
-            let names = folder.list(after, limit);
+            let names = dir.list(after, limit);
             found.extend(names.found);
             unread = names.unread.or(unread);
         }
@@ -213,79 +218,76 @@ impl Disks {
         BlockNames { found, unread }
     }
 
-    /// Brings a block to where it belongs, or as near as there is room, and removes it everywhere else.
-    pub fn rebalance(&self, name: BlockName) -> Result<(), BlocksError> {
+    /// Moves a block to the most preferred disk that has space, and removes it from all others.
+    pub(crate) fn rebalance(&self, name: BlockName) -> Result<(), BlocksError> {
         let holders = self.holders(name);
-        let takers = self.takers(name);
-        let settled = match (holders.as_slice(), takers.first()) {
+        let targets = self.targets(name);
+        let destination = match (holders.as_slice(), targets.first()) {
             (_, None) | ([], _) => return Ok(()),
             ([holder], Some(first)) if Arc::ptr_eq(holder, first) => return Ok(()),
-            (_, Some(_)) => self.copy_to_first(name, &takers)?,
+            (_, Some(_)) => self.copy_to_first(name, &targets)?,
         };
-        let Some(home) = settled else { return Ok(()) };
-        for holder in holders.iter().filter(|holder| !Arc::ptr_eq(holder, &home)) {
+        let Some(target) = destination else { return Ok(()) };
+        for holder in holders.iter().filter(|holder| !Arc::ptr_eq(holder, &target)) {
             holder.remove(name)?;
         }
         Ok(())
     }
 
-    /// Stores the block in the first of these that takes it; one that has it already, verified, takes it.
-    fn copy_to_first(
-        &self,
-        name: BlockName,
-        takers: &[Arc<BlockFolder>],
-    ) -> Result<Option<Arc<BlockFolder>>, BlocksError> {
+    /// Stores the block in the first directory that accepts it or already has an intact copy.
+    fn copy_to_first(&self, name: BlockName, targets: &[Arc<BlockDir>]) -> Result<Option<Arc<BlockDir>>, BlocksError> {
         let Some(data) = self.get(name)? else { return Ok(None) };
-        // It was verified when it was read.
+        // The read has verified the hash.
         let block = Block::verified(name, data);
         let mut failed = None;
-        for taker in takers {
-            match taker.put(&block) {
-                Ok(()) => return Ok(Some(taker.clone())),
+        for target in targets {
+            match target.put(&block) {
+                Ok(()) => return Ok(Some(target.clone())),
                 Err(error) => failed = Some(error),
             }
         }
         failed.map_or(Ok(None), Err)
     }
 
-    /// The disks that have the block, as far as they can tell.
-    fn holders(&self, name: BlockName) -> Vec<Arc<BlockFolder>> {
-        let mut folders = self.folders(name);
-        folders.retain(|folder| folder.has(name) == Ok(true));
-        folders
+    /// The directories that report the block as present.
+    fn holders(&self, name: BlockName) -> Vec<Arc<BlockDir>> {
+        let mut dirs = self.dirs(name);
+        dirs.retain(|dir| dir.has(name) == Ok(true));
+        dirs
     }
 
-    /// Finds out whether disks went away or came back, and says whether any did. Blocks that were kept open are closed.
-    pub fn look(&self) -> bool {
+    /// Returns whether any disk went offline or returned. Also closes the cached block files.
+    pub(crate) fn poll(&self) -> bool {
         self.open.close();
-        let looks: Vec<Look> = self.disks.iter().map(Disk::look).collect();
-        looks.contains(&Look::Changed)
+        let outcomes: Vec<PollOutcome> = self.disks.iter().map(Disk::poll).collect();
+        outcomes.contains(&PollOutcome::Changed)
     }
 
-    /// How they are.
-    pub fn seen(&self) -> Vec<FolderSeen> {
-        let seen = |disk: &Disk| FolderSeen {
+    /// The status of each directory.
+    pub(crate) fn statuses(&self) -> Vec<BlockDirectoryInfo> {
+        let status = |disk: &Disk| BlockDirectoryInfo {
             path: disk.path().to_owned(),
             capacity_bytes: disk.capacity_bytes(),
-            free_bytes: disk.folder().and_then(|folder| folder.free_bytes().ok()),
-            how: disk.how(),
+            free_bytes: disk.dir().and_then(|dir| dir.free_bytes().ok()),
+            how: disk.dir_state(),
         };
-        self.disks.iter().map(seen).collect()
+        self.disks.iter().map(status).collect()
     }
 
-    fn away(&self, name: BlockName) -> BlocksError {
-        let away = self.ordered(name).find(|disk| disk.folder().is_none());
+    fn offline_error(&self, name: BlockName) -> BlocksError {
+        let offline = self.ordered(name).find(|disk| disk.dir().is_none());
         BlocksError::Away {
-            folder: away.map(|disk| disk.path().to_owned()).unwrap_or_default(),
+            folder: offline.map(|disk| disk.path().to_owned()).unwrap_or_default(),
         }
     }
 }
 
-/// Tries one after the other; that some disk is full says more than that another one is broken. Nothing if there is none.
-fn put_into_first(homes: &[Arc<BlockFolder>], block: &Block) -> Option<Result<(), BlocksError>> {
+/// Tries each directory in turn. If all fail, a full disk takes precedence over other errors. Returns `None` if there
+/// are no directories.
+fn put_into_first(candidates: &[Arc<BlockDir>], block: &Block) -> Option<Result<(), BlocksError>> {
     let mut failed = None;
-    for home in homes {
-        match (home.put(block), &failed) {
+    for target in candidates {
+        match (target.put(block), &failed) {
             (Ok(()), _) => return Some(Ok(())),
             (Err(error @ BlocksError::Full { .. }), _) | (Err(error), None) => failed = Some(error),
             (Err(_), Some(_)) => {}

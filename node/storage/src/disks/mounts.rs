@@ -1,34 +1,33 @@
-//! Whether a folder is where the machine has it.
+//! Checks whether this process and the host see the same directory at a path.
 //!
-//! A service may have a view of the file systems of its own; systemd makes one for most sandboxes. Unmounting a disk reaches
-//! such a view, unless something of the view's own is mounted on the disk: then the service goes on writing to a file system
-//! that nobody else sees, and a disk that is mounted there next is not seen by the service. So a folder is looked up in both
-//! views, that of the first process and that of this one. The kernel tells of both in `mountinfo` (proc_pid_mountinfo(5)).
+//! A service can have a private mount namespace, as most systemd sandboxes do. An unmount on the host propagates to it,
+//! unless the namespace has its own mount on that disk. The service then keeps writing to a file system that the host
+//! no longer sees, and does not see the next disk that is mounted there. A path is therefore resolved both for this
+//! process and for PID 1, using `mountinfo` (see proc_pid_mountinfo(5)).
 
 use std::fs::read_to_string;
 use std::io;
 use std::path::{Path, PathBuf};
 
-const MACHINE: &str = "/proc/1/mountinfo";
+const HOST: &str = "/proc/1/mountinfo";
 const OWN: &str = "/proc/self/mountinfo";
 
-/// Whether the first process of the machine finds the same folder at this path as this process does; nothing where that
-/// cannot be found out.
-pub fn is_where_the_machine_has_it(folder: &Path) -> Option<bool> {
-    let look = || -> io::Result<(String, String, PathBuf)> {
-        Ok((read_to_string(MACHINE)?, read_to_string(OWN)?, folder.canonicalize()?))
+/// Whether PID 1 sees the same directory at this path as this process, or `None` if that cannot be determined.
+pub fn matches_host_mount(dir: &Path) -> Option<bool> {
+    let read_all = || -> io::Result<(String, String, PathBuf)> {
+        Ok((read_to_string(HOST)?, read_to_string(OWN)?, dir.canonicalize()?))
     };
-    let (machine, own, folder) = look().ok()?;
-    Some(machine == own || place(&machine, &folder)? == place(&own, &folder)?)
+    let (host, own, dir) = read_all().ok()?;
+    Some(host == own || resolve(&host, &dir)? == resolve(&own, &dir)?)
 }
 
-/// A line of `mountinfo`, as far as it says what lies where.
+/// The relevant fields of a line of `mountinfo`.
 struct Mount<'a> {
     id: &'a str,
     parent: &'a str,
-    /// The file system.
+    /// The device number of the file system.
     device: &'a str,
-    /// What of it is mounted.
+    /// The directory of that file system which is mounted.
     root: PathBuf,
     at: PathBuf,
 }
@@ -46,7 +45,7 @@ impl<'a> Mount<'a> {
     }
 }
 
-/// A path with its spaces, tabs, ends of lines and backslashes, which are written in octal.
+/// Decodes the octal escapes for spaces, tabs, newlines and backslashes in a path.
 fn path(word: &str) -> PathBuf {
     let plain = [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")];
     let text = plain
@@ -55,9 +54,9 @@ fn path(word: &str) -> PathBuf {
     PathBuf::from(text)
 }
 
-/// On which file system a path is, and where there. The path is walked as the kernel does it: from the root, into each
-/// file system that is mounted on the way.
-fn place(mountinfo: &str, path: &Path) -> Option<(String, PathBuf)> {
+/// Resolves a path to a device and a path on that device. Like the kernel, it starts at the root and enters each mount
+/// on the way.
+fn resolve(mountinfo: &str, path: &Path) -> Option<(String, PathBuf)> {
     let mounts: Vec<Mount<'_>> = mountinfo.lines().filter_map(Mount::parse).collect();
     let is_top = |mount: &&Mount<'_>| {
         mounts
@@ -65,7 +64,7 @@ fn place(mountinfo: &str, path: &Path) -> Option<(String, PathBuf)> {
             .all(|other| other.id != mount.parent || other.id == mount.id)
     };
     let mut here = mounts.iter().find(is_top)?;
-    // Each step goes one mount down; a list that goes round in a circle is not the kernel's.
+    // Each step descends one mount. The bound protects against a cyclic list.
     for _ in 0..mounts.len() {
         let above = mounts
             .iter()
@@ -83,12 +82,12 @@ fn place(mountinfo: &str, path: &Path) -> Option<(String, PathBuf)> {
 mod tests {
     use super::*;
 
-    const MACHINE: &str = "\
+    const HOST: &str = "\
 22 1 8:1 / / rw shared:1 - ext4 /dev/sda1 rw
 40 22 8:17 / /mnt/a rw shared:9 - ext4 /dev/sdb1 rw
 41 22 8:33 / /mnt/my\\040disk rw shared:9 - ext4 /dev/sdc1 rw
 ";
-    /// A service that may write to `/mnt/a/blocks`, which systemd mounted onto itself.
+    /// The mounts of a service for which systemd has bind-mounted `/mnt/a/blocks` onto itself to make it writable.
     const SERVICE: &str = "\
 90 70 8:1 / / ro master:1 - ext4 /dev/sda1 rw
 91 90 8:17 / /mnt/a ro master:9 - ext4 /dev/sdb1 rw
@@ -96,7 +95,7 @@ mod tests {
 ";
 
     fn at(mountinfo: &str, path: &str) -> (String, PathBuf) {
-        place(mountinfo, Path::new(path)).unwrap()
+        resolve(mountinfo, Path::new(path)).unwrap()
     }
 
     fn on(device: &str, path: &str) -> (String, PathBuf) {
@@ -104,32 +103,32 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_is_found_however_it_is_mounted() {
-        assert_eq!(at(MACHINE, "/mnt/a/blocks"), on("8:17", "/blocks"));
+    fn path_resolves_through_mounts_and_bind_mounts() {
+        assert_eq!(at(HOST, "/mnt/a/blocks"), on("8:17", "/blocks"));
         assert_eq!(at(SERVICE, "/mnt/a/blocks"), on("8:17", "/blocks"));
         assert_eq!(at(SERVICE, "/mnt/a/blocks/ab"), on("8:17", "/blocks/ab"));
-        assert_eq!(at(MACHINE, "/mnt/my disk/blocks"), on("8:33", "/blocks"));
-        assert_eq!(at(MACHINE, "/mnt/ab"), on("8:1", "/mnt/ab"));
+        assert_eq!(at(HOST, "/mnt/my disk/blocks"), on("8:33", "/blocks"));
+        assert_eq!(at(HOST, "/mnt/ab"), on("8:1", "/mnt/ab"));
     }
 
     #[test]
-    fn what_was_unmounted_or_covered_is_another_place() {
-        let unmounted = MACHINE.replace("40 22 8:17 / /mnt/a ", "40 22 8:17 / /mnt/elsewhere ");
+    fn unmounted_or_covered_path_resolves_to_another_device() {
+        let unmounted = HOST.replace("40 22 8:17 / /mnt/a ", "40 22 8:17 / /mnt/elsewhere ");
         assert_eq!(at(&unmounted, "/mnt/a/blocks"), on("8:1", "/mnt/a/blocks"));
-        let covered = format!("{MACHINE}50 40 8:49 / /mnt/a rw - ext4 /dev/sdd1 rw\n");
+        let covered = format!("{HOST}50 40 8:49 / /mnt/a rw - ext4 /dev/sdd1 rw\n");
         assert_eq!(at(&covered, "/mnt/a/blocks"), on("8:49", "/blocks"));
-        let hidden = format!("{MACHINE}50 22 8:49 / /mnt rw - ext4 /dev/sdd1 rw\n");
+        let hidden = format!("{HOST}50 22 8:49 / /mnt rw - ext4 /dev/sdd1 rw\n");
         assert_eq!(
             at(&hidden, "/mnt/a/blocks"),
             on("8:49", "/a/blocks"),
-            "with all that was mounted below"
+            "a mount hides all earlier mounts below it"
         );
     }
 
     #[test]
-    fn the_temporary_folder_is_where_the_machine_has_it_or_nobody_knows() {
+    fn temporary_directory_is_never_reported_as_detached() {
         let home = tempfile::tempdir().unwrap();
-        assert_ne!(is_where_the_machine_has_it(home.path()), Some(false));
-        assert_eq!(is_where_the_machine_has_it(&home.path().join("none")), None);
+        assert_ne!(matches_host_mount(home.path()), Some(false));
+        assert_eq!(matches_host_mount(&home.path().join("none")), None);
     }
 }

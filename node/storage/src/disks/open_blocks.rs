@@ -1,7 +1,7 @@
 //! A cache of open block files, for small reads. It is cleared every second.
 //!
-//! Small range requests often hit the same block. Opening its file and loading its checksums takes longer than reading and
-//! checking a stretch. Every read is still checked.
+//! Small range requests often hit the same block. Opening its file and loading its checksums takes longer than reading
+//! and checking a chunk. Every read is still checked.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -11,13 +11,13 @@ use rustix::process::{Resource, getrlimit};
 use crate::blocks::{BlockName, CachedBlock};
 
 const OPEN_MAX: u64 = 1024;
-/// They take at most one of so many files that the process may open.
-const SHARE_OF_FILES: u64 = 32;
+/// The cache uses at most the process's limit of open files divided by this number.
+const FILE_LIMIT_DIVISOR: u64 = 32;
 
-/// See the module.
+/// A bounded cache of open block files.
 pub(super) struct OpenBlocks {
     blocks: Mutex<BTreeMap<BlockName, CachedBlock>>,
-    most: u64,
+    capacity: u64,
 }
 
 impl OpenBlocks {
@@ -25,11 +25,12 @@ impl OpenBlocks {
         let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
         OpenBlocks {
             blocks: Mutex::default(),
-            most: OPEN_MAX.min(files / SHARE_OF_FILES),
+            capacity: OPEN_MAX.min(files / FILE_LIMIT_DIVISOR),
         }
     }
 
-    /// The block as it is open, unless its file was removed; or else what `open` gives, which is kept if there is room.
+    /// Returns the cached block unless its file was removed. Otherwise calls `open`, and caches the result if there is
+    /// space.
     pub(super) fn get_or(&self, name: BlockName, open: impl FnOnce() -> Option<CachedBlock>) -> Option<CachedBlock> {
         let kept = self.blocks().get(&name).cloned();
         if let Some(kept) = kept.filter(|kept| !kept.is_removed()) {
@@ -37,13 +38,14 @@ impl OpenBlocks {
         }
         let opened = open()?;
         let mut blocks = self.blocks();
-        if (blocks.len() as u64) < self.most {
+        if (blocks.len() as u64) < self.capacity {
             blocks.entry(name).or_insert_with(|| opened.clone());
         }
         Some(opened)
     }
 
-    /// Closes all of them: a removed file keeps its space while it is open. That may wait for the disk, so no lock is held.
+    /// Closes all files, because a removed file occupies space while it is open. Closing may block, so the lock is
+    /// released first.
     pub(super) fn close(&self) {
         let closed = std::mem::take(&mut *self.blocks());
         drop(closed);
@@ -60,7 +62,7 @@ mod tests {
 
     use super::*;
     use crate::blocks::Block;
-    use crate::blocks::folder::BlockFolder;
+    use crate::blocks::directory::BlockDir;
     use crate::blocks::packing::Packing;
     use crate::disks::rooted::RootedFiles;
 
@@ -68,24 +70,24 @@ mod tests {
     fn a_few_blocks_stay_open_until_they_are_closed_or_removed() {
         let home = tempfile::tempdir().unwrap();
         let files = Arc::new(RootedFiles::open(home.path()).unwrap());
-        let folder = BlockFolder::open(files, home.path(), 0, Packing::AsTheyAre).unwrap();
+        let dir = BlockDir::open(files, home.path(), 0, Packing::Uncompressed).unwrap();
         let [first, second] = ["first", "other"].map(|data| Block::named(data.into()));
         let blocks = OpenBlocks {
-            most: 1,
+            capacity: 1,
             ..OpenBlocks::new()
         };
-        let open = |block: &Block| blocks.get_or(block.name(), || folder.cached(block.name(), 5, &(0..5)));
+        let open = |block: &Block| blocks.get_or(block.name(), || dir.cached(block.name(), 5, &(0..5)));
         let read_kept = |block: &Block| blocks.get_or(block.name(), || None)?.read(1..4);
         for block in [&first, &second] {
-            folder.put(block).unwrap();
-            // Where the kernel or the file system cannot read like this, blocks are read as from a disk.
+            dir.put(block).unwrap();
+            // Some kernels and file systems do not support cache-only reads.
             let Some(_) = open(block) else { return };
         }
         assert_eq!((read_kept(&first), read_kept(&second)), (Some("irs".into()), None));
         blocks.close();
         open(&second);
         assert_eq!((read_kept(&first), read_kept(&second)), (None, Some("the".into())));
-        folder.remove(second.name()).unwrap();
+        dir.remove(second.name()).unwrap();
         assert_eq!(read_kept(&second), None);
     }
 }

@@ -1,7 +1,8 @@
-//! A few threads for work that blocks, so that it blocks no network thread.
+//! A thread pool that keeps blocking work off the network threads.
 //!
-//! A pool begins with one thread. The last idle one starts another when it takes a job, up to the limit. Callers start none: a
-//! thread inherits the nice value of the one that starts it, and those of downloads are nicer (`start/runtime.rs`).
+//! A pool starts with one thread. When the last idle thread takes a job, it starts another, up to the limit. Callers
+//! never start threads, because a thread inherits its parent's nice value, and download threads have a lower priority
+//! (`node/src/start/runtime.rs`).
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -11,26 +12,26 @@ use std::thread::{self, Builder, JoinHandle, Scope};
 
 use tokio::sync::{Semaphore, oneshot};
 
-/// Jobs that wait for each thread; who comes then waits before handing over its job.
+/// The queue length per thread. When the queue is full, callers wait before submitting a job.
 const WAITING_PER_THREAD: usize = 8;
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// The job did not finish: it panicked, or the pool is gone.
+/// The job panicked, or the pool has shut down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the job did not finish")]
 pub(super) struct Unfinished;
 
-/// See the module. Dropping it waits for the jobs that were handed over.
+/// A bounded thread pool. Dropping it waits for all submitted jobs.
 pub(super) struct Pool {
     jobs: Option<Sender<Job>>,
     slots: Arc<Semaphore>,
-    /// It ends after all others.
+    /// The first thread, which joins all others before it exits.
     first: Option<JoinHandle<()>>,
 }
 
 impl Pool {
-    pub fn new(name: &str, threads_max: usize) -> io::Result<Self> {
+    pub(super) fn new(name: &str, threads_max: usize) -> io::Result<Self> {
         let (jobs, queue) = channel();
         let workers = Workers {
             name: name.to_owned(),
@@ -50,22 +51,25 @@ impl Pool {
         })
     }
 
-    /// Runs `job` in one of the threads. Once handed over it runs even if nobody waits for it any more.
-    pub async fn run<T: Send + 'static>(&self, job: impl FnOnce() -> T + Send + 'static) -> Result<T, Unfinished> {
+    /// Runs `job` on a pool thread. Once submitted, the job runs even if this future is dropped.
+    pub(super) async fn run<T: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Unfinished> {
         let slot = self.slots.clone().acquire_owned().await.map_err(|_| Unfinished)?;
-        let (answer, answered) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let job: Job = Box::new(move || {
             let result = job();
             drop(slot);
-            // The caller may have gone away.
-            let _ = answer.send(result);
+            // The caller may have been cancelled.
+            let _ = sender.send(result);
         });
         self.jobs
             .as_ref()
             .ok_or(Unfinished)?
             .send(job)
             .map_err(|_| Unfinished)?;
-        answered.await.map_err(|_| Unfinished)
+        receiver.await.map_err(|_| Unfinished)
     }
 }
 
@@ -77,7 +81,7 @@ impl Drop for Pool {
     }
 }
 
-/// What the threads of a pool share.
+/// The state that the threads of a pool share.
 struct Workers {
     name: String,
     queue: Mutex<Receiver<Job>>,
@@ -97,7 +101,7 @@ impl Workers {
     fn work<'scope>(&'scope self, scope: &'scope Scope<'scope, '_>) {
         while let Some(job) = self.next_job() {
             self.become_busy(scope);
-            // The panic is the job's; the one who waits for it is told by the answer that never comes.
+            // A panic drops the job's result channel, which reports the failure to the caller.
             let _ = catch_unwind(AssertUnwindSafe(job));
             self.counts().idle += 1;
         }
@@ -107,7 +111,7 @@ impl Workers {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner).recv().ok()
     }
 
-    /// Leaves an idle thread for the next job. If the system gives none, the next job tries again.
+    /// Starts a thread if no idle one is left. If that fails, the next job retries.
     fn become_busy<'scope>(&'scope self, scope: &'scope Scope<'scope, '_>) {
         let mut counts = self.counts();
         counts.idle -= 1;
@@ -134,14 +138,14 @@ mod tests {
 
     use super::*;
 
-    /// Runs `jobs` that each wait until `together` of them run; what `look` saw in each.
-    async fn meet<T: Send + 'static>(pool: &Pool, jobs: usize, together: usize, look: fn() -> T) -> Vec<T> {
+    /// Runs `jobs` jobs that each wait until `together` of them are running. Returns the result of `probe` in each.
+    async fn run_together<T: Send + 'static>(pool: &Pool, jobs: usize, together: usize, probe: fn() -> T) -> Vec<T> {
         let barrier = Arc::new(Barrier::new(together));
         let job = |_| {
             let barrier = barrier.clone();
             pool.run(move || {
                 barrier.wait();
-                look()
+                probe()
             })
         };
         let seen = join_all((0..jobs).map(job)).await;
@@ -149,31 +153,31 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn as_many_jobs_as_the_limit_run_at_once_and_no_more() {
+    async fn concurrency_reaches_but_never_exceeds_limit() {
         let pool = Pool::new("limit", 5).unwrap();
-        let threads = meet(&pool, 100, 5, || thread::current().id()).await;
+        let threads = run_together(&pool, 100, 5, || thread::current().id()).await;
         assert_eq!(HashSet::<_>::from_iter(threads).len(), 5);
     }
 
     #[test]
-    fn threads_are_not_as_nice_as_those_who_hand_over_jobs() {
+    fn threads_do_not_inherit_nice_value_of_callers() {
         let niceness = || getpriority_process(None).unwrap();
         let pool = Pool::new("nice", 3).unwrap();
         let caller = move || {
             nice(1).unwrap();
             let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-            runtime.block_on(meet(&pool, 3, 3, niceness))
+            runtime.block_on(run_together(&pool, 3, 3, niceness))
         };
         assert_eq!(thread::spawn(caller).join().unwrap(), [niceness(); 3]);
     }
 
     #[tokio::test]
-    async fn a_panic_costs_no_thread() {
+    async fn thread_survives_panicking_job() {
         let pool = Pool::new("panic", 2).unwrap();
         for _ in 0..3 {
-            assert_eq!(pool.run::<()>(|| panic!("as the test wants")).await, Err(Unfinished));
+            assert_eq!(pool.run::<()>(|| panic!("deliberate panic")).await, Err(Unfinished));
         }
-        assert_eq!(meet(&pool, 2, 2, || 7).await, [7, 7]);
+        assert_eq!(run_together(&pool, 2, 2, || 7).await, [7, 7]);
     }
 
     #[test]
@@ -186,7 +190,7 @@ mod tests {
                 barrier.wait();
                 done.fetch_add(1, Ordering::SeqCst);
             };
-            // One poll hands it over.
+            // One poll submits the job.
             let _ = pool.run(job).now_or_never();
         }
         drop(pool);

@@ -1,7 +1,7 @@
-//! The file system below one folder, held by a handle from beginning to end.
+//! File operations relative to an open directory handle.
 //!
-//! Every operation is about the folder that was opened, even if something is mounted or unmounted at its path meanwhile:
-//! a disk that goes away never has its files written to what lies under its mount point.
+//! Every operation applies to the directory that was opened, even if a file system is later mounted or unmounted at its
+//! path. Files for a disk that has disappeared are therefore never written below its mount point.
 
 use std::fs::File;
 use std::io;
@@ -14,18 +14,18 @@ use rustix::fs::{
     renameat, stat, statat, unlinkat,
 };
 use rustix::io::Errno;
-use trellis_env::ownership::follow;
+use trellis_env::ownership::inherit_owner;
 
 use super::mounts;
 use crate::fault::sync_failed;
 use crate::files::{FileHandle, Files, Inodes, OpenFor, RealFile};
 
-const FOLDER: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
-/// What the umask leaves of these is what new files and folders get, as everywhere else.
+const DIR_FLAGS: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
+/// The usual modes for new files and directories, before the umask is applied.
 const FILE_MODE: Mode = Mode::from_raw_mode(0o666);
-const FOLDER_MODE: Mode = Mode::from_raw_mode(0o777);
+const DIR_MODE: Mode = Mode::from_raw_mode(0o777);
 
-/// See the module. Paths begin with that of the folder.
+/// The file system below one open directory. All paths must start with that directory's path.
 #[derive(Debug)]
 pub(crate) struct RootedFiles {
     root: PathBuf,
@@ -33,10 +33,10 @@ pub(crate) struct RootedFiles {
 }
 
 impl RootedFiles {
-    /// Takes hold of a folder that is there.
-    pub fn open(root: &Path) -> io::Result<Self> {
+    /// Opens an existing directory.
+    pub(crate) fn open(root: &Path) -> io::Result<Self> {
         Ok(RootedFiles {
-            handle: openat(CWD, root, FOLDER, Mode::empty())?,
+            handle: openat(CWD, root, DIR_FLAGS, Mode::empty())?,
             root: root.to_owned(),
         })
     }
@@ -47,8 +47,8 @@ impl RootedFiles {
         Ok(if is_root { Path::new(".") } else { below })
     }
 
-    fn folder(&self, path: &Path) -> io::Result<OwnedFd> {
-        Ok(openat(&self.handle, self.below(path)?, FOLDER, Mode::empty())?)
+    fn dir(&self, path: &Path) -> io::Result<OwnedFd> {
+        Ok(openat(&self.handle, self.below(path)?, DIR_FLAGS, Mode::empty())?)
     }
 }
 
@@ -57,12 +57,12 @@ fn identity(found: &Stat) -> (u64, u64) {
 }
 
 impl Files for RootedFiles {
-    fn create_folder(&self, path: &Path) -> io::Result<()> {
-        match mkdirat(&self.handle, self.below(path)?, FOLDER_MODE) {
+    fn create_dir(&self, path: &Path) -> io::Result<()> {
+        match mkdirat(&self.handle, self.below(path)?, DIR_MODE) {
             Err(Errno::EXIST) => Ok(()),
-            made => {
-                made?;
-                follow(self.folder(path)?, || fstat(&self.handle));
+            created => {
+                created?;
+                inherit_owner(self.dir(path)?, || fstat(&self.handle));
                 Ok(())
             }
         }
@@ -70,7 +70,7 @@ impl Files for RootedFiles {
 
     fn list(&self, path: &Path) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
-        for entry in Dir::new(self.folder(path)?)? {
+        for entry in Dir::new(self.dir(path)?)? {
             let name = entry?.file_name().to_string_lossy().into_owned();
             if name != "." && name != ".." {
                 names.push(name);
@@ -88,7 +88,7 @@ impl Files for RootedFiles {
         };
         let file = openat(&self.handle, self.below(path)?, flags | OFlags::CLOEXEC, FILE_MODE)?;
         if mode == OpenFor::Create {
-            follow(&file, || fstat(&self.handle));
+            inherit_owner(&file, || fstat(&self.handle));
         }
         Ok(Arc::new(RealFile(File::from(file))))
     }
@@ -128,8 +128,8 @@ impl Files for RootedFiles {
         Ok(unlinkat(&self.handle, self.below(path)?, AtFlags::empty())?)
     }
 
-    fn sync_folder(&self, path: &Path) -> io::Result<()> {
-        File::from(self.folder(path)?).sync_all().map_err(sync_failed)
+    fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        File::from(self.dir(path)?).sync_all().map_err(sync_failed)
     }
 
     fn free_bytes(&self, _: &Path) -> io::Result<u64> {
@@ -153,8 +153,8 @@ impl Files for RootedFiles {
         }
     }
 
-    fn is_where_the_machine_has_it(&self) -> Option<bool> {
-        mounts::is_where_the_machine_has_it(&self.root)
+    fn matches_host_mount(&self) -> Option<bool> {
+        mounts::matches_host_mount(&self.root)
     }
 }
 
@@ -164,7 +164,7 @@ mod tests {
     use std::fs;
 
     #[test]
-    fn a_folder_is_held_whatever_comes_to_lie_at_its_path() {
+    fn operations_follow_opened_directory_after_its_path_is_replaced() {
         let home = tempfile::tempdir().unwrap();
         let (path, moved) = (home.path().join("disk"), home.path().join("moved"));
         assert!(RootedFiles::open(&path).is_err());
@@ -174,16 +174,16 @@ mod tests {
         fs::rename(&path, &moved).unwrap();
         assert!(!files.is_at_its_path().unwrap());
         fs::create_dir(&path).unwrap();
-        assert!(!files.is_at_its_path().unwrap(), "another folder of the same name");
+        assert!(!files.is_at_its_path().unwrap(), "another directory has the same path");
         let file = files.open(&path.join("file"), OpenFor::Create).unwrap();
         file.write_at(0, b"data").unwrap();
-        files.create_folder(&path.join("folder")).unwrap();
-        files.create_folder(&path.join("folder")).unwrap();
+        files.create_dir(&path.join("folder")).unwrap();
+        files.create_dir(&path.join("folder")).unwrap();
         files
             .rename(&path.join("file"), &path.join("folder").join("file"))
             .unwrap();
-        files.sync_folder(&path.join("folder")).unwrap();
-        files.sync_folder(&path).unwrap();
+        files.sync_dir(&path.join("folder")).unwrap();
+        files.sync_dir(&path).unwrap();
         assert_eq!(fs::read_dir(&path).unwrap().count(), 0);
         assert_eq!(fs::read(moved.join("folder/file")).unwrap(), b"data");
         assert_eq!(files.list(&path).unwrap(), ["folder"]);
@@ -192,6 +192,6 @@ mod tests {
         assert_eq!(files.size(&path.join("folder/file")).unwrap(), None);
         assert!(files.free_bytes(&path).unwrap() > 0);
         let elsewhere = files.size(home.path());
-        assert!(elsewhere.is_err(), "paths outside are refused");
+        assert!(elsewhere.is_err(), "paths outside the root are rejected");
     }
 }

@@ -1,21 +1,20 @@
-//! Making room at the old end of the log.
+//! The cleaner, which reclaims space at the old end of the log.
 //!
-//! Once more than half of the log is garbage, the oldest segment is read from front to back. A row that the index still
-//! points to is appended to the log again, unchanged, like any other batch. When the whole segment was looked at, the
-//! newest position given out is noted as a *fence*: everything that made a row of the segment superfluous is at or
-//! before it. When all that is durable and settled, nothing points to the segment any more and it goes. Removals need
-//! not be copied: there is no older segment that could still hold what they removed.
+//! Once more than half of the log is garbage, the cleaner reads the oldest segment, and appends each row that the index
+//! still points to as an ordinary batch. It then records the newest assigned position as a *fence*: every write that
+//! supersedes a row of the segment is at or before it. Once the fence is settled, nothing points to the segment, and it
+//! is removed. Removals need not be copied, because no older segment can hold the removed rows.
 //!
 //! From the first corrupt group on, the rows of a segment are [found through the index](super::corrupt) instead.
 //!
-//! Nothing is written twice more often than once on average, for each round frees at least as much as it copies; on a
-//! disk that is nearly full less garbage is enough.
+//! Each pass over the log frees at least as much as it copies, so on average a byte is copied at most once. On a nearly
+//! full disk, cleaning starts with less garbage.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{Engine, Position, Room, RowsError, State, Step, Table, Taking, locked};
+use super::{Engine, Position, RowsError, SpaceClass, State, Step, Table, WriteAdmission, locked};
 use crate::fault::StorageFault;
 use crate::index::{Index, IndexError};
 use crate::log::format::{self, GROUP_HEADER_BYTES, GroupHeader, GroupKind};
@@ -23,22 +22,22 @@ use crate::log::{LogPosition, Segment, is_bad_sector};
 use crate::rows::{Batch, Change};
 use crate::sync::PoisonError;
 
-/// Bytes that are copied into one batch, and read in one step, at most, give or take one group.
+/// The maximum bytes that one step copies and reads. A step may exceed them by one group.
 pub(super) const COPY_BYTES: usize = 256 << 10;
-const LOOK_BYTES: u64 = 4 << 20;
+const READ_BYTES: u64 = 4 << 20;
 
-/// How far the cleaner is.
+/// The state of the cleaner.
 #[derive(Clone)]
 pub(super) enum Cleaning {
-    /// Nothing to do as far as it knows.
-    Resting,
+    /// No segment is being cleaned.
+    Idle,
     /// Reading a segment.
     Copying(Copying),
-    /// All that is needed of the segment was appended again, at or before the fence.
+    /// All live rows of the segment have been appended again, at or before the fence.
     Fenced {
-        /// The segment.
+        /// The segment to remove.
         segment: Arc<Segment>,
-        /// See the module.
+        /// The position that must be settled first.
         fence: Position,
     },
 }
@@ -46,31 +45,31 @@ pub(super) enum Cleaning {
 #[derive(Clone)]
 pub(super) struct Copying {
     segment: Arc<Segment>,
-    /// Where the next group begins.
+    /// The offset of the next group.
     offset: u64,
-    /// Position of its first batch.
+    /// The position of that group's first batch.
     next: u64,
     /// Position of the first batch in the next segment.
     end: u64,
-    /// Copies are on their way up to here.
+    /// The position of the latest batch of copies.
     copied: Position,
     /// The next key to look up in the index, once a group was found corrupt.
     sweep: Option<Bytes>,
 }
 
-/// The change that moves a row, and where the row lies now.
+/// The change that moves a row, and the row's current location.
 pub(super) type Candidate = (Bytes, Change, LogPosition);
 
 impl Engine {
-    /// Makes room whenever there is some to make, as long as the store is open.
-    pub(crate) fn keep_cleaning(&self) {
+    /// Runs the cleaner until the store closes.
+    pub(crate) fn run_cleaner(&self) {
         let mut seen = (self.settled(), self.index.merge_budget());
         while self.clean_step() == Step::Worked || self.await_clean(seen) {
             seen = (self.settled(), self.index.merge_budget());
         }
     }
 
-    /// One bounded piece of merging the index and one of cleaning, if there is any and nothing to wait for.
+    /// Performs a bounded amount of index merging and log cleaning, without waiting for other steps.
     pub(crate) fn clean_step(&self) -> Step {
         if locked(&self.table).state != State::Open {
             return Step::Idle;
@@ -79,10 +78,11 @@ impl Engine {
         let Ok(merged) = self.with_index(Index::merge_step) else {
             return Step::Idle;
         };
-        // Copies leave garbage in the index, which could take the last room before they free any.
-        let copies_wait = merged && locked(&self.table).taking != Taking::Everything;
+        // Merge first on a nearly full disk: copies add garbage to the index, which could use up the space before they
+        // free any.
+        let copies_wait = merged && locked(&self.table).taking != WriteAdmission::Everything;
         let next = match cleaning.clone() {
-            Cleaning::Resting => Ok(self.choose()),
+            Cleaning::Idle => Ok(self.choose()),
             Cleaning::Copying(copying) if copies_wait && copying.segment.live() > 0 => Ok(None),
             Cleaning::Copying(copying) => self.copy(copying),
             Cleaning::Fenced { segment, fence } => self.finish(segment, fence),
@@ -93,13 +93,13 @@ impl Engine {
                 Step::Worked
             }
             Ok(None) | Err(_) if merged => Step::Worked,
-            // A full disk is looked at again later; every other error closed the store.
+            // A full disk is retried later. Any other error has closed the store.
             Ok(None) | Err(_) => Step::Idle,
         }
     }
 
-    /// Bytes of the log that nothing needs any more.
-    pub fn wasted_bytes(&self) -> u64 {
+    /// The bytes of garbage in the log.
+    pub(crate) fn wasted_bytes(&self) -> u64 {
         let segments = self.log.segments();
         let wasted = segments
             .iter()
@@ -107,7 +107,7 @@ impl Engine {
         wasted.sum()
     }
 
-    /// The oldest segment, when cleaning pays and the index is past it.
+    /// Starts cleaning the oldest segment, if there is enough garbage and all of its batches are settled.
     fn choose(&self) -> Option<Cleaning> {
         let segments = self.log.segments();
         let [oldest, second, ..] = segments.as_slice() else {
@@ -120,16 +120,16 @@ impl Engine {
             (table.dirty.settled(), table.taking)
         };
         let wasted = total.saturating_sub(live);
-        let pays = match taking {
-            Taking::Everything => wasted > live.max(self.config.waste_bytes),
-            // Room is worth more than work: up to four bytes are copied for one that becomes free.
-            Taking::Upkeep | Taking::Nothing => {
+        let is_worthwhile = match taking {
+            WriteAdmission::Everything => wasted > live.max(self.config.waste_bytes),
+            // Space is scarce, so copy up to four bytes for each byte that is freed.
+            WriteAdmission::Upkeep | WriteAdmission::Nothing => {
                 wasted > (live / 4).max(self.config.log_segment_bytes()) || oldest.live() < oldest.used() / 4 * 3
             }
         };
         let next = oldest.header.first;
         let end = second.header.first;
-        (pays && end <= settled.0 + 1).then(|| {
+        (is_worthwhile && end <= settled.0 + 1).then(|| {
             let offset = format::SEGMENT_HEADER_BYTES as u64;
             Cleaning::Copying(Copying {
                 segment: oldest.clone(),
@@ -142,8 +142,8 @@ impl Engine {
         })
     }
 
-    /// Looks at the next groups and appends what is still needed of them. Waits for its earlier copies first, so that
-    /// clients' batches never queue behind more than one of them.
+    /// Reads the next groups, and appends their live rows. Does nothing until earlier copies are settled, so that
+    /// client writes never queue behind more than one batch of copies.
     fn copy(&self, mut copying: Copying) -> Result<Option<Cleaning>, RowsError> {
         if locked(&self.table).dirty.settled() < copying.copied {
             return Ok(None);
@@ -154,17 +154,17 @@ impl Engine {
         }
         let mut candidates = Vec::new();
         let (mut bytes, start) = (0, copying.offset);
-        while bytes < COPY_BYTES && copying.offset < start + LOOK_BYTES {
+        while bytes < COPY_BYTES && copying.offset < start + READ_BYTES {
             let group = match copying.segment.group(copying.offset) {
                 Err(error) if is_bad_sector(&error) => None,
                 group => group.map_err(|error| self.fail(error))?,
             };
             let Some((header, payload)) = group.filter(|(header, _)| header.kind != GroupKind::Seal) else {
-                // Only positions that join those of the next segment prove that no group is left.
+                // The segment is complete only if its positions reach the start of the next segment.
                 let sweep = (copying.next != copying.end).then(Bytes::new);
                 return self.continue_with(copying, candidates, sweep).map(Some);
             };
-            let found = self.needed(&copying, header, payload)?;
+            let found = self.live_rows(&copying, header, payload)?;
             bytes += found.iter().map(|(.., place)| place.bytes as usize).sum::<usize>();
             candidates.extend(found);
             copying.offset += GROUP_HEADER_BYTES as u64 + u64::from(header.payload_bytes);
@@ -193,7 +193,7 @@ impl Engine {
     }
 
     /// The rows of a group that the index still points to.
-    fn needed(&self, copying: &Copying, header: GroupHeader, payload: Bytes) -> Result<Vec<Candidate>, RowsError> {
+    fn live_rows(&self, copying: &Copying, header: GroupHeader, payload: Bytes) -> Result<Vec<Candidate>, RowsError> {
         let GroupKind::Rows { batches } = header.kind else {
             return Ok(Vec::new());
         };
@@ -201,7 +201,7 @@ impl Engine {
         let start = copying.offset + GROUP_HEADER_BYTES as u64;
         let rows = format::decode_payload(&payload, batches)
             .ok_or_else(|| self.fail(format!("rows at byte {start} of log segment {segment} cannot be read")))?;
-        let mut needed = Vec::new();
+        let mut live_rows = Vec::new();
         for row in rows {
             let Change::Put(value) = row.change else { continue };
             let place = LogPosition::new(segment, start, row.offset, row.bytes).map_err(|error| self.fail(error))?;
@@ -210,21 +210,21 @@ impl Engine {
                 .is_some_and(|entry| entry.place == place)
             {
                 let change = Change::Put(Bytes::copy_from_slice(&value));
-                needed.push((Bytes::copy_from_slice(&row.key), change, place));
+                live_rows.push((Bytes::copy_from_slice(&row.key), change, place));
             }
         }
-        Ok(needed)
+        Ok(live_rows)
     }
 
-    /// Appends the rows again unless they changed since. Under the table's lock nothing becomes visible, and what is
-    /// not in the table is in the index; so a row that passes is the newest of its key.
+    /// Appends the rows again, unless they have changed. The table's lock excludes new writes, and every change that is
+    /// not in the table is in the index, so a row that passes the check is current.
     pub(super) fn append_again(&self, candidates: Vec<Candidate>) -> Result<Position, RowsError> {
         if candidates.is_empty() {
             return Ok(Position::default());
         }
-        // Copies make room in the end, so they may use some of what everybody else must leave free.
+        // Copies ultimately free space, so they may use part of the space that other writes must leave free.
         if self.free_bytes()? < self.config.cleaning_free_bytes() {
-            return Err(self.full_error(Room::Upkeep));
+            return Err(self.full_error(SpaceClass::Upkeep));
         }
         let mut table = self.open_table()?;
         let batch = match self.unchanged(&table, candidates) {
@@ -268,13 +268,14 @@ impl Engine {
             )));
         }
         match self.log.remove_oldest(number) {
-            Ok(()) => Ok(Some(Cleaning::Resting)),
+            Ok(()) => Ok(Some(Cleaning::Idle)),
             Err(error) if StorageFault::temporary(&error).is_some() => Ok(None),
             Err(error) => Err(self.fail(error)),
         }
     }
 
-    /// Waits until the settled position or the merge budget differs from `seen`. Returns whether there may be more to do.
+    /// Waits until the settled position or the merge budget differs from `seen`. Returns whether there may be more to
+    /// do.
     fn await_clean(&self, seen: (Position, u64)) -> bool {
         let mut table = locked(&self.table);
         while table.state == State::Open && (table.dirty.settled(), self.index.merge_budget()) == seen {
@@ -283,7 +284,7 @@ impl Engine {
         table.state == State::Open
     }
 
-    /// Everything up to here is in the index.
+    /// The position up to which all batches are in the index.
     fn settled(&self) -> Position {
         locked(&self.table).dirty.settled()
     }

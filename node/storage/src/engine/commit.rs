@@ -1,4 +1,4 @@
-//! From visible to durable to settled.
+//! The writer, which makes visible batches durable, and the settler, which adds durable rows to the index.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -6,7 +6,7 @@ use std::io;
 use bytes::Bytes;
 
 use super::gather::GATHER_MAX;
-use super::{Engine, Placed, Position, State, Step, Table, locked};
+use super::{AppendedRow, Engine, Position, State, Step, Table, locked};
 use crate::dirty::Group;
 use crate::fault::StorageFault;
 use crate::index::{Checkpoint, Entry, Index, IndexError};
@@ -14,39 +14,40 @@ use crate::log::{AppendError, Log, LogPosition};
 use crate::rows::RowsError;
 use crate::sync::PoisonError;
 
-/// Keys and values in one group: large enough that the disk's latency does not matter, small enough that nobody waits
-/// long for the one before.
+/// The maximum bytes of keys and values in a group. This amortises the disk's latency without delaying the next group
+/// much.
 const GROUP_MAX_BYTES: usize = 4 << 20;
-/// Rows that are brought into the index between two looks at what else there is.
+/// One step of the settler takes groups until it has this many rows.
 const SETTLE_MAX_ROWS: usize = 4096;
-/// Rows that are brought into the index while scans wait.
+/// The maximum number of rows that are added to the index while scans are locked out.
 const SETTLE_CHUNK_ROWS: usize = 64;
-/// A checkpoint is made when the log has grown by so many segments, however few rows these hold: a start reads them.
+/// A checkpoint is due when the log has grown by this many segments, however few rows they hold, because a start
+/// replays them.
 const CHECKPOINT_SEGMENTS: u64 = 4;
 
 impl Engine {
-    /// Writes everything that comes, until nothing more can.
-    pub(crate) fn keep_writing(&self) {
+    /// Runs the writer until the store closes.
+    pub(crate) fn run_writer(&self) {
         while self.await_write() {
             if self.write_step() == Step::Stalled {
-                self.await_room();
+                self.await_space();
             }
         }
     }
 
-    /// Settles everything that is written, until nothing more will be.
-    pub(crate) fn keep_settling(&self) {
+    /// Runs the settler until the store closes.
+    pub(crate) fn run_settler(&self) {
         while self.await_settle() {
             self.settle_step();
         }
     }
 
-    /// Appends what waits as one group and syncs it.
+    /// Appends the queued batches as one group and syncs it.
     pub(crate) fn write_step(&self) -> Step {
         self.next_group().map_or(Step::Idle, |group| self.write(group))
     }
 
-    /// What the next write takes with it, if anything waits. It must be written, before any other group.
+    /// Dequeues the next group, if any. The caller must write it before any other group.
     pub(crate) fn next_group(&self) -> Option<Group> {
         let mut table = locked(&self.table);
         if matches!(table.state, State::Closed(_)) {
@@ -56,19 +57,19 @@ impl Engine {
     }
 
     /// Appends a group and syncs it.
-    pub fn write(&self, group: Group) -> Step {
+    pub(crate) fn write(&self, group: Group) -> Step {
         let Some(&(last, _)) = group.last() else {
             return Step::Idle;
         };
         let appended = locked(&self.tail).append(&self.log, &group);
         match appended {
             Ok(placed) => {
-                if self.find_log().is_ok() {
+                if self.check_log_exists().is_ok() {
                     self.flushed(last, group.len(), placed);
                 }
             }
             Err(AppendError::Temporary(error)) => return self.stall(group, &error),
-            // What is on disk now is unknown, and nobody was told about it.
+            // The state of the disk is now unknown. The group has not been acknowledged.
             Err(AppendError::Failed(error)) => {
                 self.fail(format!("a commit could not be written: {error}"));
             }
@@ -77,14 +78,15 @@ impl Engine {
         Step::Worked
     }
 
-    /// Whether it still answers, and its log is there.
-    pub fn check(&self) -> Result<(), RowsError> {
+    /// Checks that the store is open and that its log still exists.
+    pub(crate) fn check(&self) -> Result<(), RowsError> {
         drop(self.open_table()?);
-        self.find_log()
+        self.check_log_exists()
     }
 
-    /// Closes the store if its log was removed: the files are still open, and gone with the process.
-    fn find_log(&self) -> Result<(), RowsError> {
+    /// Closes the store if its log was removed. Writes to the open files would succeed, but be lost when the process
+    /// exits.
+    fn check_log_exists(&self) -> Result<(), RowsError> {
         match self.log.is_removed() {
             true => Err(self.fail("the commit log was removed")),
             false => Ok(()),
@@ -99,10 +101,10 @@ impl Engine {
             self.fail(format!("a commit could not be written: {error}"));
             return Step::Idle;
         }
-        table.dirty.put_back(group);
+        table.dirty.requeue(group);
         table.is_stalled = true;
-        self.note_fault(&mut table, StorageFault::temporary(error));
-        self.judge(&mut table, 0);
+        self.record_fault(&mut table, StorageFault::temporary(error));
+        self.update_admission(&mut table, 0);
         Step::Stalled
     }
 
@@ -119,7 +121,7 @@ impl Engine {
         }
     }
 
-    fn flushed(&self, last: Position, batches: usize, placed: Vec<Placed>) {
+    fn flushed(&self, last: Position, batches: usize, placed: Vec<AppendedRow>) {
         let free = self.free_bytes();
         let mut table = locked(&self.table);
         let Table { dirty, gather, .. } = &mut *table;
@@ -128,31 +130,34 @@ impl Engine {
         table.to_settle.push_back((last, placed));
         table.is_stalled = false;
         if let Ok(free) = free {
-            self.judge(&mut table, free);
+            self.update_admission(&mut table, free);
         }
-        self.note_fault(&mut table, None);
+        self.record_fault(&mut table, None);
         drop(table);
         self.progress.durable(last);
         self.to_settle.notify_one();
     }
 
-    /// Brings durable rows into the index and out of the table.
+    /// Moves durable rows from the table to the index.
     pub(crate) fn settle_step(&self) -> Step {
         let Some((upto, rows)) = locked(&self.table).take_to_settle() else {
             return Step::Idle;
         };
-        if let Err(error) = self.bring_in(&rows).and_then(|()| self.checkpoint_if_due(upto, &rows)) {
+        if let Err(error) = self
+            .add_to_index(&rows)
+            .and_then(|()| self.checkpoint_if_due(upto, &rows))
+        {
             self.fail(error);
             return Step::Idle;
         }
         locked(&self.table).dirty.settle(upto, rows.keys());
-        self.room.notify_all();
-        self.settled_some.notify_waiters();
+        self.capacity_changed.notify_all();
+        self.memory_freed.notify_waiters();
         self.to_clean.notify_one();
         Step::Worked
     }
 
-    /// The index has everything up to `upto`, these rows last.
+    /// Writes a checkpoint if one is due. The index must be complete up to `upto`, and `rows` are its latest additions.
     fn checkpoint_if_due(&self, upto: Position, rows: &Rows) -> Result<(), IndexError> {
         let due = self.index.checkpoint_segment() + CHECKPOINT_SEGMENTS;
         if self.index.is_memtable_full() || rows.values().flatten().any(|(place, _)| place.segment >= due) {
@@ -161,7 +166,8 @@ impl Engine {
         Ok(())
     }
 
-    /// For the settler, between two of its steps: only then are the counts of the segments those of a position.
+    /// Builds a checkpoint. Call this only between steps of the settler, when the segments' live counts match a
+    /// position.
     pub(super) fn checkpoint_at(&self, settled: Position) -> Checkpoint {
         let segments = self.log.segments();
         let live = segments.iter().map(|segment| (segment.header.segment, segment.live()));
@@ -170,10 +176,10 @@ impl Engine {
         Checkpoint::new(settled.0, &next.header, live.collect())
     }
 
-    fn bring_in(&self, rows: &Rows) -> Result<(), IndexError> {
+    fn add_to_index(&self, rows: &Rows) -> Result<(), IndexError> {
         let mut rows = rows.iter();
         while rows.len() > 0 {
-            let _scans_wait = self.gate.write().unwrap_or_else(PoisonError::into_inner);
+            let _scans_wait = self.scan_lock.write().unwrap_or_else(PoisonError::into_inner);
             for (key, row) in rows.by_ref().take(SETTLE_CHUNK_ROWS) {
                 set(&self.index, &self.log, key, row.as_ref())?;
             }
@@ -181,7 +187,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Waits for something to write. Says whether there may be.
+    /// Waits for batches to write. Returns `false` if there will be no more.
     fn await_write(&self) -> bool {
         let mut table = locked(&self.table);
         while table.state == State::Open && table.dirty.is_idle() {
@@ -199,7 +205,7 @@ impl Engine {
         }
     }
 
-    /// Waits for something to settle. Says whether there may be.
+    /// Waits for groups to settle. Returns `false` if there will be no more.
     fn await_settle(&self) -> bool {
         let mut table = locked(&self.table);
         while table.to_settle.is_empty() {
@@ -217,7 +223,7 @@ impl Engine {
     }
 }
 
-/// Rows to settle, each in its last version: in key order, which an index likes.
+/// The latest version of each row to settle, in key order, which is efficient for the index.
 type Rows = BTreeMap<Bytes, Option<(LogPosition, Bytes)>>;
 
 impl Table {
@@ -235,12 +241,12 @@ impl Table {
     }
 }
 
-/// Points the index to the row, and keeps count of what each segment is still needed for.
+/// Points the index to the row, and updates the segments' counts of live bytes.
 fn set(index: &Index, log: &Log, key: &Bytes, row: Option<&(LogPosition, Bytes)>) -> Result<(), IndexError> {
     let entry = row.map(|(place, value)| Entry::new(key, *place, value));
     let old = index.set(key, entry.as_ref())?;
     if let Some(entry) = entry {
-        log.gained(entry.place);
+        log.add_live(entry.place);
     }
     if let Some(old) = old {
         log.lost(old.place);

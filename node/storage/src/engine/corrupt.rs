@@ -1,15 +1,15 @@
 //! Corrupt records in the log: finding them, rewriting those that can be recovered, and listing the others.
 //!
-//! The index knows the key of every record that is still needed, so corruption affects only the rows that it hits. A small value
-//! is recovered from the index, and others from the parity of their group if possible. The key of a value that cannot be
-//! recovered is listed in the table [`CORRUPT_KEYS`](trellis_env::tags::table::CORRUPT_KEYS), from which the replica
-//! repairs it.
+//! The index knows the key of every record that is still needed, so corruption affects only the rows that it hits. A
+//! small value is recovered from the index, and others from the parity of their group if possible. The key of a value
+//! that cannot be recovered is listed in the table [`CORRUPT_KEYS`](trellis_env::tags::table::CORRUPT_KEYS), from which
+//! the replica repairs it.
 
 use bytes::Bytes;
 use trellis_env::tags::table::INLINE_BODIES;
 
 use super::clean::{COPY_BYTES, Candidate};
-use super::{Engine, RowsError, Taking};
+use super::{Engine, RowsError, WriteAdmission};
 use crate::index::Entry;
 use crate::log::format::{GROUP_HEADER_BYTES, GroupKind, SEGMENT_HEADER_BYTES};
 use crate::log::{LogRead, Segment};
@@ -19,7 +19,7 @@ use crate::rows::{CORRUPT_VALUE, Change, KEYS_END, Verification, corrupt_key};
 const SWEEP_ROWS: usize = 4096;
 
 /// Index entries, and the key at which the sweep continues.
-type Swept = (Vec<(Bytes, Entry)>, Option<Bytes>);
+type SweepPage = (Vec<(Bytes, Entry)>, Option<Bytes>);
 
 impl Engine {
     /// Lists the key as corrupt, and returns the error for reads of it.
@@ -29,7 +29,7 @@ impl Engine {
         if !is_listed && let Ok(mut table) = self.open_table() {
             tracing::error!(key = %key.escape_ascii(), why, "a row is corrupt; check the disk");
             // On a full disk the next read or scrub finds the row again.
-            if table.taking != Taking::Nothing {
+            if table.taking != WriteAdmission::Nothing {
                 table.dirty.copy(vec![(listed, Change::Put(Bytes::new()))]);
                 self.to_write.notify_one();
             }
@@ -38,7 +38,7 @@ impl Engine {
     }
 
     /// Verifies the next part of the log. Returns the bytes read, or `None` when the pass is complete.
-    pub fn verify(&self, pass: &mut Verification) -> Result<Option<u64>, RowsError> {
+    pub(crate) fn verify(&self, pass: &mut Verification) -> Result<Option<u64>, RowsError> {
         drop(self.open_table()?);
         let segments = self.log.segments();
         // Segments that are started during the pass belong to the next one, so that a pass ends under load.
@@ -111,9 +111,9 @@ impl Engine {
         Ok(bytes)
     }
 
-    /// What the cleaner must append for the next rows of a segment that it cannot read group by group, and the key at which to
-    /// continue. A lost value leaves a marker, because the row must not become absent. A lost body leaves nothing, because
-    /// versions that do not know the marker would serve it; its head shows that the body is missing.
+    /// Returns the changes that move the next rows out of a corrupt segment, and the key at which to continue. A lost
+    /// value is replaced by a marker, because the row must not become absent. A lost body is removed, because versions
+    /// that do not know the marker would serve it; the row's metadata shows that the body is missing.
     pub(super) fn rescue(&self, segment: u64, from: &[u8]) -> Result<(Vec<Candidate>, Option<Bytes>), RowsError> {
         let (entries, next) = self.sweep(from, |number| number == segment)?;
         let mut candidates = Vec::with_capacity(entries.len());
@@ -131,7 +131,7 @@ impl Engine {
     }
 
     /// The next index entries from `from` on that point into the chosen segments.
-    fn sweep(&self, from: &[u8], is_chosen: impl Fn(u64) -> bool) -> Result<Swept, RowsError> {
+    fn sweep(&self, from: &[u8], is_chosen: impl Fn(u64) -> bool) -> Result<SweepPage, RowsError> {
         let entries = self.with_index(|index| index.range(from, &KEYS_END, SWEEP_ROWS + 1))?;
         let (mut chosen, mut bytes) = (Vec::new(), 0);
         for (number, (key, entry)) in entries.into_iter().enumerate() {

@@ -1,24 +1,25 @@
-//! How large a group of the log should be before it is written.
+//! Decides how large a group should be before it is written.
 //!
-//! A sync writes whole pages, and costs as much processor time as a small request. On a fast disk few batches arrive during one.
-//! So where many write at once, the log waits for three quarters of them: the others keep the processors busy during the sync.
+//! A sync writes entire pages and costs as much CPU time as a small request, and on a fast disk few batches arrive
+//! during one. With many concurrent writers, the log therefore waits for three quarters of them. The rest keep the CPUs
+//! busy during the sync.
 
 use std::time::Duration;
 
 use crate::dirty::{Dirty, content_bytes};
 
-/// A group waits no longer than this.
+/// The longest that a group waits for more batches.
 pub(super) const GATHER_MAX: Duration = Duration::from_millis(2);
-/// Fewer writers than this never wait for each other.
+/// With fewer concurrent writers than this, groups never wait.
 const WRITERS_MIN: usize = 8;
-/// A group of so many batches or bytes gains little from more.
+/// A group with this many batches or bytes gains little from waiting for more.
 const ENOUGH_BATCHES: usize = 24;
 const ENOUGH_BYTES: usize = 64 << 10;
 
-/// What is known of those who write.
+/// An estimate of the number of concurrent writers.
 #[derive(Default)]
 pub(super) struct Gather {
-    /// The most batches that waited for the disk at once, since a group last waited in vain.
+    /// The largest number of batches in flight at once, since a wait last timed out.
     writers: usize,
 }
 
@@ -29,14 +30,14 @@ impl Gather {
             || dirty.queued().map(content_bytes).sum::<usize>() >= ENOUGH_BYTES
     }
 
-    /// The wait is over. If too few came, the next group waits for fewer than these.
+    /// Records the end of a wait. If it timed out, the next group waits for fewer batches than arrived.
     pub(super) fn waited(&mut self, dirty: &Dirty) {
         if !self.is_enough(dirty) {
             self.writers = (4 * dirty.queued().len()).saturating_sub(1) / 3;
         }
     }
 
-    /// A group of so many batches was synced.
+    /// Records that a group of `batches` batches was synced.
     pub(super) fn synced(&mut self, batches: usize, dirty: &Dirty) {
         self.writers = self.writers.max(batches + dirty.queued().len());
     }
@@ -56,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_waits_for_most_of_many_writers_until_they_stay_away() {
+    fn group_waits_for_most_concurrent_writers_until_a_wait_times_out() {
         let mut gather = Gather::default();
         let wanted = |gather: &Gather, bytes| (1..100).find(|batches| gather.is_enough(&queue(*batches, bytes)));
         for (synced, queued, batches) in [(1, 0, 1), (4, 3, 1), (7, 5, 9), (1, 0, 9), (500, 0, 24)] {

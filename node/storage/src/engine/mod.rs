@@ -1,15 +1,19 @@
-//! The row store on disk: commit log, table of dirty rows, index.
+//! The storage engine for rows: a commit log, a table of dirty rows and an index.
 //!
-//! A batch becomes visible in the table ([`Dirty`]) and waits in its queue. The *writer* appends what waits as one
-//! group and syncs it; from then on the rows are durable and those who wait are told. The *settler* brings durable rows
-//! into the index and out of the table, several versions of a row at once if they come fast, and makes its checkpoints.
-//! The *cleaner* merges the runs of the index; and it copies what still counts from the oldest segment to the end of the
-//! log and removes the segment.
+//! A batch becomes visible in the table ([`Dirty`](crate::dirty::Dirty)) and waits in its queue. Three workers process
+//! it:
 //!
-//! Each of the three is a step that does a bounded amount of work and says whether there was any. [`crate::DiskRows`]
-//! runs each in a thread, [`crate::MemoryRows`] as a task of a simulated node; tests run them one after the other.
+//! - The *writer* appends the queued batches as one group, syncs it, and wakes the callers that wait for durability.
+//! - The *settler* moves durable rows from the table to the index, coalescing rapid updates of a row, and writes
+//!   checkpoints.
+//! - The *cleaner* merges the runs of the index. It also copies the live rows of the oldest segment to the end of the
+//!   log, and then removes that segment.
 //!
-//! The index never holds anything that is not durable in the log. A start gives it what followed its last checkpoint.
+//! Each worker is a step function that does a bounded amount of work and returns whether there was any.
+//! [`crate::DiskRows`] runs each on a thread, [`crate::MemoryRows`] runs them as simulated tasks, and tests call them
+//! directly.
+//!
+//! The index contains only rows that are durable in the log. A start replays the log from the index's last checkpoint.
 
 mod clean;
 mod commit;
@@ -17,7 +21,7 @@ mod corrupt;
 mod gather;
 mod open;
 mod replay;
-mod room;
+mod space;
 mod table;
 
 use std::path::PathBuf;
@@ -27,40 +31,39 @@ use trellis_env::tags::table::INLINE_BODIES;
 
 use crate::dirty::merge;
 use crate::index::{Entry, Index, IndexError, IndexSizes};
-use crate::log::{Log, LogRead, Placed, Tail, reserve_step};
+use crate::log::{AppendedRow, Log, LogRead, Tail, reserve_step};
 use crate::progress::Progress;
-use crate::rows::{CORRUPT_VALUE, Position, Room, RowsError, Taking, Versioned};
+use crate::rows::{CORRUPT_VALUE, Position, RowsError, SpaceClass, Versioned, WriteAdmission};
 use crate::sync::{Condvar, Mutex, Notify, PoisonError, RwLock};
 use clean::Cleaning;
-pub use open::Looked;
-pub use open::{INDEX_FOLDER, LOG_FOLDER, closed_at, look};
-pub use open::{IndexStart, Opened};
+pub use open::{CheckCoverage, INDEX_DIR, IndexStart, LOG_DIR, OpenReport, check_row_store, closed_at};
 pub(crate) use replay::entries;
 pub use table::BATCH_MAX_BYTES;
 pub(crate) use table::Step;
 use table::{State, Table, locked};
 
-/// Segments are not made shorter than this for want of room: each is an open file.
+/// A small `min_free_bytes` does not reduce the segment size below this, because each segment needs a file descriptor.
 const SHORT_SEGMENT_BYTES: u64 = 8 << 20;
-/// A row that is cleaned away between index and log is looked up again; more often than this is damage.
+/// A lookup is retried if the cleaner moves the row between the index read and the log read. More attempts than this
+/// indicate corruption.
 const LOOKUPS_MAX: usize = 16;
 
-/// Sizes of a row store.
+/// The size limits of a row store.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RowsConfig {
-    /// Free space on the disk under which new data is refused.
+    /// New data is rejected when the disk has less free space than this.
     pub min_free_bytes: u64,
-    /// So much of `min_free_bytes` is for deletes and other upkeep, but at most three quarters; the rest is for cleaning
-    /// the log and for a start.
+    /// The part of `min_free_bytes` that deletes and other maintenance may use, limited to three quarters of it. The
+    /// rest is reserved for cleaning the log and for restarts.
     pub reserve_bytes: u64,
-    /// Length of a log segment from which on a new one is begun. At most 1 GiB, and an eighth of `min_free_bytes`: see
-    /// [`RowsConfig::log_segment_bytes`].
+    /// The length at which a new log segment is started, at most 1 GiB. It is reduced to an eighth of `min_free_bytes`,
+    /// but not below 8 MiB.
     pub segment_bytes: u64,
-    /// Garbage in the log that is not worth cleaning, however little else there is.
+    /// The log is not cleaned until it has this much garbage, unless the disk is nearly full.
     #[serde(rename = "compaction_min_garbage_bytes", alias = "waste_bytes")]
     pub waste_bytes: u64,
-    /// Memory for pages of the index.
+    /// The size of the cache for index pages.
     pub cache_bytes: u64,
 }
 
@@ -77,49 +80,50 @@ impl Default for RowsConfig {
 }
 
 impl RowsConfig {
-    /// What must be free for a batch.
-    pub fn least_free_bytes(&self, room: Room) -> u64 {
-        match room {
-            Room::New => self.min_free_bytes,
-            Room::Upkeep => {
+    /// The free space that a write of this kind requires.
+    pub fn least_free_bytes(&self, class: SpaceClass) -> u64 {
+        match class {
+            SpaceClass::New => self.min_free_bytes,
+            SpaceClass::Upkeep => {
                 let reserved = self.reserve_bytes.min(self.min_free_bytes / 4 * 3);
-                // The cleaner may have to copy a whole segment before one goes.
+                // The cleaner may have to copy an entire segment before it can remove one.
                 let cleaned = self.cleaning_least_bytes() + self.log_segment_bytes();
                 (self.min_free_bytes - reserved).max(cleaned.min(self.min_free_bytes / 2))
             }
         }
     }
 
-    /// The length from which on a new segment is begun. A start after a crash writes the last segment again, so that
-    /// `min_free_bytes` must have room for it several times over; segments under 8 MiB are only made where they are wanted.
+    /// The effective segment length. A start after a crash rewrites the last segment, so `min_free_bytes` must hold
+    /// several segments. The length is below 8 MiB only if it is configured that way.
     pub(crate) fn log_segment_bytes(&self) -> u64 {
         self.segment_bytes
             .min((self.min_free_bytes / 8).max(SHORT_SEGMENT_BYTES))
     }
 
-    /// What a start after a crash takes: a copy of the last segment, which ends with a batch of any size.
+    /// The space that a start after a crash needs: a copy of the last segment, which can end with a batch of any size.
     fn start_bytes(&self) -> u64 {
         self.log_segment_bytes() + 2 * reserve_step(self.log_segment_bytes())
     }
 
-    /// What the cleaner leaves free, so that the index can still take in what it copied.
+    /// The space that the cleaner leaves free, so that the index can still record its copies.
     fn cleaning_least_bytes(&self) -> u64 {
         self.start_bytes() + 2 * reserve_step(self.log_segment_bytes())
     }
 
-    /// What must be free for copies that make room in the end.
+    /// The free space that the cleaner's copies require.
     fn cleaning_free_bytes(&self) -> u64 {
-        let upkeep = self.least_free_bytes(Room::Upkeep);
+        let upkeep = self.least_free_bytes(SpaceClass::Upkeep);
         (upkeep / 2).max(self.cleaning_least_bytes().min(upkeep / 4 * 3))
     }
 
-    /// What must be free for the index to grow on disk.
+    /// The free space that the index requires in order to grow.
     fn index_free_bytes(&self) -> u64 {
-        let upkeep = self.least_free_bytes(Room::Upkeep);
+        let upkeep = self.least_free_bytes(SpaceClass::Upkeep);
         (upkeep / 4).max(self.start_bytes().min(upkeep / 2))
     }
 
-    /// They follow the segments: by default a memtable of 8 MiB, tables of 4 MiB and pages of 4 KiB; less on a small disk.
+    /// Derives the index sizes from the segment length. The defaults are an 8 MiB memtable, 4 MiB tables and 4 KiB
+    /// pages.
     pub(crate) fn index_sizes(&self) -> IndexSizes {
         let memtable_bytes = (self.log_segment_bytes() / 4).clamp(1 << 10, 8 << 20);
         IndexSizes {
@@ -132,30 +136,30 @@ impl RowsConfig {
     }
 }
 
-/// See the module.
+/// An open row store, without the threads that drive it.
 pub(crate) struct Engine {
-    /// How often the store was opened, this time included.
+    /// The number of times that the store has been opened, including this time.
     pub starts: u64,
-    folder: PathBuf,
+    dir: PathBuf,
     config: RowsConfig,
     log: Log,
     tail: Mutex<Tail>,
     index: Index,
-    /// Held by scans, so that the index stands still under them.
-    gate: RwLock<()>,
+    /// Scans hold this for reading, so that the settler does not change the index during a scan.
+    scan_lock: RwLock<()>,
     table: Mutex<Table>,
     cleaning: Mutex<Cleaning>,
     to_write: Condvar,
     to_settle: Condvar,
     to_clean: Condvar,
-    room: Condvar,
-    /// The same for tasks.
-    settled_some: Notify,
+    capacity_changed: Condvar,
+    /// Wakes the tasks that wait for memory. Threads wait on `capacity_changed`.
+    memory_freed: Notify,
     progress: Progress,
 }
 
 impl Engine {
-    pub fn get(&self, key: &[u8]) -> Result<Versioned<Option<Bytes>>, RowsError> {
+    pub(crate) fn get(&self, key: &[u8]) -> Result<Versioned<Option<Bytes>>, RowsError> {
         let found = self.find(key)?;
         match found.value.as_deref() == Some(CORRUPT_VALUE) && key.first() != Some(&INLINE_BODIES) {
             true => Err(self.corrupt(key, "its value was lost")),
@@ -180,7 +184,12 @@ impl Engine {
         Err(self.fail("the index points to a missing segment"))
     }
 
-    pub fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Versioned<Vec<(Bytes, Bytes)>>, RowsError> {
+    pub(crate) fn scan(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        limit: usize,
+    ) -> Result<Versioned<Vec<(Bytes, Bytes)>>, RowsError> {
         for _ in 0..LOOKUPS_MAX {
             let found = self.snapshot(from, to, limit)?;
             if let Some(value) = self.load_all(found.value)? {
@@ -193,15 +202,15 @@ impl Engine {
         Err(self.fail("the index points to missing segments"))
     }
 
-    pub fn keys(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Versioned<Vec<Bytes>>, RowsError> {
+    pub(crate) fn keys(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Versioned<Vec<Bytes>>, RowsError> {
         let Versioned { value, written_at } = self.snapshot(from, to, limit)?;
         let value = value.into_iter().map(|(key, _)| key).collect();
         Ok(Versioned { value, written_at })
     }
 
-    /// The rows of a range at one moment: the table's and the index's, which must not move between the two looks.
+    /// A consistent snapshot of a range. No row may move from the table to the index between the two reads.
     fn snapshot(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Versioned<Vec<(Bytes, Row)>>, RowsError> {
-        let still = self.gate.read().unwrap_or_else(PoisonError::into_inner);
+        let still = self.scan_lock.read().unwrap_or_else(PoisonError::into_inner);
         let dirty = self.open_table()?.dirty.range(from, to, limit);
         let budget = self.index.merge_budget();
         let settled = self.with_index(|index| index.range(from, to, limit.saturating_add(dirty.len())))?;
@@ -218,7 +227,7 @@ impl Engine {
         Ok(merge(settled, dirty, limit, Row::Dirty))
     }
 
-    /// The values of the rows, or nothing when one was moved in the log meanwhile.
+    /// Loads the values of the rows. Returns `None` if the cleaner has moved one in the meantime.
     fn load_all(&self, rows: Vec<(Bytes, Row)>) -> Result<Option<Vec<(Bytes, Bytes)>>, RowsError> {
         let mut loaded = Vec::with_capacity(rows.len());
         for (key, row) in rows {
@@ -235,7 +244,7 @@ impl Engine {
         Ok(Some(loaded))
     }
 
-    /// The value of an index entry, or nothing when the row was moved in the log meanwhile.
+    /// Loads the value of an index entry. Returns `None` if the cleaner has moved the row in the meantime.
     fn load(&self, key: &[u8], entry: &Entry) -> Result<Option<Bytes>, RowsError> {
         if let Some(value) = &entry.value {
             return Ok(Some(value.clone()));
@@ -253,7 +262,7 @@ impl Engine {
     }
 }
 
-/// A row of a snapshot: its value, or where that is.
+/// A row of a snapshot: its value, or its index entry.
 enum Row {
     Dirty(Bytes),
     Settled(Entry),

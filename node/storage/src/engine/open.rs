@@ -1,4 +1,4 @@
-//! Start and orderly close.
+//! Opening, closing and checking a row store.
 
 use std::collections::VecDeque;
 use std::io;
@@ -12,57 +12,57 @@ use super::clean::Cleaning;
 use super::gather::Gather;
 use super::replay::replay;
 use super::{Engine, RowsConfig, State, Table, locked};
+use crate::data_dir::OpenError;
 use crate::dirty::Dirty;
-use crate::files::{Files, FilesToLookAt, read_file, renew_folder, replace_file};
-use crate::folder::OpenError;
+use crate::files::{Files, ReadOnlyFiles, force_dir_sync, read_file, replace_file};
 use crate::index::{Checkpoint, Index};
 use crate::log::extent::{Extent, ExtentFile};
-use crate::log::format::{decode_note, encode_note};
-use crate::log::recovery::{FRESH_FILE, Recovered, Scan, check_end, recover, secure_end, segment_numbers};
+use crate::log::format::{decode_small_file, encode_small_file};
+use crate::log::recovery::{Recovered, Scan, TEMP_SEGMENT_FILE, check_end, recover, secure_end, segment_numbers};
 use crate::log::{Log, Tail};
 use crate::progress::Progress;
-use crate::rows::{Position, RowsError, Taking};
+use crate::rows::{Position, RowsError, WriteAdmission};
 use crate::sync::{Condvar, Mutex, Notify, RwLock};
 
-pub const LOG_FOLDER: &str = "log";
-pub const INDEX_FOLDER: &str = "index";
+pub(crate) const LOG_DIR: &str = "log";
+pub(crate) const INDEX_DIR: &str = "index";
 const CLOSED_FILE: &str = "closed";
-/// What [`replace_file`] writes before it is the note.
-const FRESH_CLOSED_FILE: &str = "closed.new";
+/// The temporary file from which [`replace_file`] creates the shutdown record.
+const TEMP_CLOSED_FILE: &str = "closed.new";
 const CLOSED_FORMAT: u8 = 1;
 
-/// What an opened store knows about its past.
+/// The counters of a row store that was just opened, and how its index was recovered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Opened {
-    /// How often the store was opened, this time included. No number is used twice.
+pub struct OpenReport {
+    /// The number of times that the store has been opened, including this time. No number is used twice.
     pub start_counter: u64,
-    /// The newest position in the log. It never falls, so a peer that remembers a greater one knows that this disk is
-    /// an old copy.
+    /// The newest position in the log. It never decreases, so a peer that has seen a greater one knows that this disk
+    /// is a stale copy.
     pub commit_counter: u64,
-    /// How the index was made.
+    /// How the index was recovered.
     pub index: IndexStart,
 }
 
-/// How the index was made.
+/// How the index was recovered at a start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum IndexStart {
-    /// It had everything, as after an orderly close.
+    /// It was complete, as after a clean shutdown.
     Kept,
-    /// It was given what followed its last checkpoint, as after a crash.
+    /// The log was replayed from the last checkpoint, as after a crash.
     Resumed {
         /// Rows read from the log.
         rows: u64,
     },
-    /// There was none that could be used; it was rebuilt from the whole log.
+    /// No usable index existed, so it was rebuilt from the entire log.
     Rebuilt {
         /// Rows read from the log.
         rows: u64,
     },
 }
 
-/// Written when the store was closed in order, removed before anything changes again.
+/// The record of a clean shutdown. It is removed before the store changes again.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
-struct Closed {
+struct ShutdownRecord {
     /// The newest position in the log.
     last: u64,
     /// The segments and how many bytes of each the index points to.
@@ -70,48 +70,48 @@ struct Closed {
 }
 
 impl Engine {
-    /// Opens the store in `folder`, which exists and belongs to this process.
-    pub fn open(
+    /// Opens the store in `dir`, which must exist and be locked by this process.
+    pub(crate) fn open(
         files: Arc<dyn Files>,
-        folder: &Path,
+        dir: &Path,
         config: RowsConfig,
         random: Arc<dyn Random>,
-    ) -> Result<(Self, Opened), OpenError> {
-        Self::open_after(files, folder, config, random, (0, 0))
+    ) -> Result<(Self, OpenReport), OpenError> {
+        Self::open_after(files, dir, config, random, (0, 0))
     }
 
-    /// The same, but a new store continues after the given number of starts and position.
+    /// Like [`Self::open`], but a new store continues after the given start count and position.
     pub(crate) fn open_after(
         files: Arc<dyn Files>,
-        folder: &Path,
+        dir: &Path,
         config: RowsConfig,
         random: Arc<dyn Random>,
         (starts, last): (u64, u64),
-    ) -> Result<(Self, Opened), OpenError> {
+    ) -> Result<(Self, OpenReport), OpenError> {
         let io = |error| OpenError::Io {
-            folder: folder.to_owned(),
+            folder: dir.to_owned(),
             error,
         };
-        let (log_folder, index_folder) = (folder.join(LOG_FOLDER), folder.join(INDEX_FOLDER));
-        files.create_folder(&log_folder).map_err(io)?;
-        files.create_folder(&index_folder).map_err(io)?;
-        // What an earlier process made or removed there counts from now on.
-        for scratch in [folder.join(FRESH_CLOSED_FILE), log_folder.join(FRESH_FILE)] {
-            renew_folder(files.as_ref(), &scratch).map_err(io)?;
+        let (log_dir, index_dir) = (dir.join(LOG_DIR), dir.join(INDEX_DIR));
+        files.create_dir(&log_dir).map_err(io)?;
+        files.create_dir(&index_dir).map_err(io)?;
+        // Make the directory changes of an earlier process durable before relying on them.
+        for scratch in [dir.join(TEMP_CLOSED_FILE), log_dir.join(TEMP_SEGMENT_FILE)] {
+            force_dir_sync(files.as_ref(), &scratch).map_err(io)?;
         }
-        let extent = Extent::read(files.as_ref(), folder).map_err(io)?;
+        let extent = Extent::read(files.as_ref(), dir).map_err(io)?;
         // Before the index is touched: a salvage needs it to name the lost rows.
-        check_head(files.as_ref(), folder, extent.as_ref())?;
-        closed_at(files.as_ref(), folder)?;
-        if files.size(&folder.join(CLOSED_FILE)).map_err(io)?.is_some() {
-            // From here on the log may change, so nobody may find it called closed.
-            files.remove(&folder.join(CLOSED_FILE)).map_err(io)?;
-            files.sync_folder(folder).map_err(io)?;
+        check_head(files.as_ref(), dir, extent.as_ref())?;
+        closed_at(files.as_ref(), dir)?;
+        if files.size(&dir.join(CLOSED_FILE)).map_err(io)?.is_some() {
+            // The log is about to change, so the shutdown record must be durably removed first.
+            files.remove(&dir.join(CLOSED_FILE)).map_err(io)?;
+            files.sync_dir(dir).map_err(io)?;
         }
-        let index = Index::open(files.clone(), &index_folder, config.index_sizes()).map_err(io)?;
-        let (mut recovered, how) = replay(files.as_ref(), &log_folder, &index)?;
-        check_tail(folder, extent.as_ref(), &recovered)?;
-        check_end(files.as_ref(), &log_folder, &recovered)?;
+        let index = Index::open(files.clone(), &index_dir, config.index_sizes()).map_err(io)?;
+        let (mut recovered, how) = replay(files.as_ref(), &log_dir, &index)?;
+        check_tail(dir, extent.as_ref(), &recovered)?;
+        check_end(files.as_ref(), &log_dir, &recovered)?;
         // The last segment and its length are recorded with the start, after the segment has been secured.
         let before = extent.unwrap_or_default();
         let extent = Extent {
@@ -121,19 +121,14 @@ impl Engine {
             durable: before.durable,
             starts: starts.max(recovered.starts).max(before.starts),
         };
-        let extent_file = ExtentFile::open(files.as_ref(), folder, extent).map_err(io)?;
-        secure_end(files.as_ref(), &log_folder, &mut recovered)?;
-        let log = Log::new(
-            files.clone(),
-            log_folder.clone(),
-            recovered.segments.clone(),
-            extent_file,
-        );
+        let extent_file = ExtentFile::open(files.as_ref(), dir, extent).map_err(io)?;
+        secure_end(files.as_ref(), &log_dir, &mut recovered)?;
+        let log = Log::new(files.clone(), log_dir.clone(), recovered.segments.clone(), extent_file);
         let next = last.max(recovered.last) + 1;
         let mut tail = Tail::open(&log, extent.starts, next, config.log_segment_bytes(), random).map_err(io)?;
         tail.append_start(&log).map_err(|error| io(error.into()))?;
         tail.seal(&log).map_err(io)?;
-        let opened = Opened {
+        let opened = OpenReport {
             start_counter: tail.starts,
             commit_counter: tail.next - 1,
             index: how,
@@ -144,35 +139,36 @@ impl Engine {
             gather: Gather::default(),
             to_settle: VecDeque::new(),
             state: State::Open,
-            taking: Taking::Everything,
+            taking: WriteAdmission::Everything,
             is_stalled: false,
             fault: None,
         };
         let engine = Self {
             starts: opened.start_counter,
-            folder: folder.to_owned(),
+            dir: dir.to_owned(),
             config,
             log,
             tail: Mutex::new(tail),
             index,
-            gate: RwLock::new(()),
+            scan_lock: RwLock::new(()),
             table: Mutex::new(table),
-            cleaning: Mutex::new(Cleaning::Resting),
+            cleaning: Mutex::new(Cleaning::Idle),
             to_write: Condvar::new(),
             to_settle: Condvar::new(),
             to_clean: Condvar::new(),
-            room: Condvar::new(),
-            settled_some: Notify::new(),
+            capacity_changed: Condvar::new(),
+            memory_freed: Notify::new(),
             progress: Progress::new(last),
         };
-        let free = engine.log.files.free_bytes(folder).map_err(io)?;
-        engine.judge(&mut locked(&engine.table), free);
+        let free = engine.log.files.free_bytes(dir).map_err(io)?;
+        engine.update_admission(&mut locked(&engine.table), free);
         // A read lists the row if it is still corrupt.
         recovered.corrupt.iter().for_each(|key| drop(engine.get(key)));
         Ok((engine, opened))
     }
 
-    /// Puts index and log away, after the last step. The next start finds them as they are.
+    /// Writes a checkpoint and the shutdown record, so that the next start replays nothing. The workers must have
+    /// finished.
     pub(crate) fn finish_close(&self) -> Result<(), RowsError> {
         let last = {
             let table = locked(&self.table);
@@ -183,111 +179,111 @@ impl Engine {
         };
         locked(&self.tail).sync_seal().map_err(|error| self.fail(error))?;
         let checkpoint = self.checkpoint_at(last);
-        let closed = Closed {
+        let closed = ShutdownRecord {
             last: last.0,
             live: checkpoint.live.clone().into_iter().collect(),
         };
         self.with_index(|index| index.checkpoint(checkpoint))?;
-        let (path, note) = (self.folder.join(CLOSED_FILE), encode_note(CLOSED_FORMAT, &closed));
+        let (path, note) = (self.dir.join(CLOSED_FILE), encode_small_file(CLOSED_FORMAT, &closed));
         replace_file(self.log.files.as_ref(), &path, &note).map_err(|error| self.fail(error))
     }
 }
 
 /// Fails if segments are missing at the old end of the log.
-fn check_head(files: &dyn Files, folder: &Path, extent: Option<&Extent>) -> Result<(), OpenError> {
-    let log_folder = folder.join(LOG_FOLDER);
-    let numbers = segment_numbers(files, &log_folder).map_err(OpenError::io(folder))?;
+fn check_head(files: &dyn Files, dir: &Path, extent: Option<&Extent>) -> Result<(), OpenError> {
+    let log_dir = dir.join(LOG_DIR);
+    let numbers = segment_numbers(files, &log_dir).map_err(OpenError::io(dir))?;
     let Some(extent) = extent.filter(|extent| numbers.first().is_some_and(|first| *first > extent.oldest)) else {
         return Ok(());
     };
     // The last segment may be empty or torn, in which case the one before it has the last start.
     let (segment, indexed) = (numbers[numbers.len().saturating_sub(2)], u64::MAX);
-    let recovered = recover(files, &log_folder, Scan::From { segment, indexed }, &mut |_| Ok(()))?;
-    incomplete(folder, extent.missing_head(&recovered))
+    let recovered = recover(files, &log_dir, Scan::From { segment, indexed }, &mut |_| Ok(()))?;
+    incomplete(dir, extent.missing_head(&recovered))
 }
 
 /// Fails if segments or commits are missing at the new end of the log.
-fn check_tail(folder: &Path, extent: Option<&Extent>, recovered: &Recovered) -> Result<(), OpenError> {
+fn check_tail(dir: &Path, extent: Option<&Extent>, recovered: &Recovered) -> Result<(), OpenError> {
     let missing = extent.map_or(Ok(None), |extent| extent.missing_tail(recovered));
-    incomplete(folder, missing.map_err(OpenError::io(folder))?)
+    incomplete(dir, missing.map_err(OpenError::io(dir))?)
 }
 
-fn incomplete(folder: &Path, missing: Option<String>) -> Result<(), OpenError> {
-    let folder = folder.join(LOG_FOLDER);
-    missing.map_or(Ok(()), |what| Err(OpenError::Damaged { folder, what }))
+fn incomplete(dir: &Path, missing: Option<String>) -> Result<(), OpenError> {
+    let dir = dir.join(LOG_DIR);
+    missing.map_or(Ok(()), |what| Err(OpenError::Damaged { folder: dir, what }))
 }
 
-/// Where the row store in `folder` was closed; nothing after a crash. Refuses a log that has changed since.
-pub fn closed_at(files: &dyn Files, folder: &Path) -> Result<Option<Checkpoint>, OpenError> {
-    let Some(closed) = Closed::read(files, folder)? else {
+/// The position at which the store in `dir` was closed, or `None` after a crash. Fails if the log has changed since.
+pub(crate) fn closed_at(files: &dyn Files, dir: &Path) -> Result<Option<Checkpoint>, OpenError> {
+    let Some(closed) = ShutdownRecord::read(files, dir)? else {
         return Ok(None);
     };
-    let recovered = recover(files, &folder.join(LOG_FOLDER), Scan::LastSegment, &mut |_| Ok(()))?;
+    let recovered = recover(files, &dir.join(LOG_DIR), Scan::LastSegment, &mut |_| Ok(()))?;
     if let Some(what) = closed.contradicts(&recovered) {
-        let folder = folder.to_owned();
-        return Err(OpenError::Damaged { folder, what });
+        let dir = dir.to_owned();
+        return Err(OpenError::Damaged { folder: dir, what });
     }
     let last = recovered.segments.values().next_back();
     Ok(last.map(|last| Checkpoint::new(closed.last, &last.header, closed.live.into_iter().collect())))
 }
 
-/// How far a look at a log got.
+/// How much of a log was checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Looked {
-    /// As far as a start would read.
-    Through,
-    /// To its limit.
-    AtSome,
+pub enum CheckCoverage {
+    /// Everything that a start would read.
+    Complete,
+    /// Only the part up to the limit.
+    Partial,
 }
 
-/// Finds out whether a start would call the row store in `folder` damaged, and changes nothing. A start that follows a crash
-/// may read all rows; this look ends after `rows_max_bytes` of them.
-pub fn look(folder: &Path, rows_max_bytes: u64) -> Result<Looked, OpenError> {
-    let (files, log_folder) = (FilesToLookAt, folder.join(LOG_FOLDER));
-    if files.size(&log_folder).map_err(OpenError::io(folder))?.is_none() {
-        return Ok(Looked::Through);
+/// Checks whether a start would reject the row store in `dir` as damaged, without changing it. A start after a crash
+/// may read all rows, but this check stops after `rows_max_bytes`.
+pub fn check_row_store(dir: &Path, rows_max_bytes: u64) -> Result<CheckCoverage, OpenError> {
+    let (files, log_dir) = (ReadOnlyFiles, dir.join(LOG_DIR));
+    if files.size(&log_dir).map_err(OpenError::io(dir))?.is_none() {
+        return Ok(CheckCoverage::Complete);
     }
-    let closed = Closed::read(&files, folder)?;
-    let extent = Extent::read(&files, folder).map_err(OpenError::io(folder))?;
-    check_head(&files, folder, extent.as_ref())?;
+    let closed = ShutdownRecord::read(&files, dir)?;
+    let extent = Extent::read(&files, dir).map_err(OpenError::io(dir))?;
+    check_head(&files, dir, extent.as_ref())?;
     let scan = match closed {
         Some(_) => Scan::LastSegment,
         None => Scan::From {
             segment: 0,
-            indexed: Checkpoint::read(&files, &folder.join(INDEX_FOLDER)).map_or(0, |checkpoint| checkpoint.position),
+            indexed: Checkpoint::read(&files, &dir.join(INDEX_DIR)).map_or(0, |checkpoint| checkpoint.position),
         },
     };
     let mut left = Some(rows_max_bytes);
-    let recovered = recover(&files, &log_folder, scan, &mut |commit| {
+    let recovered = recover(&files, &log_dir, scan, &mut |commit| {
         let bytes: u64 = commit.rows.iter().map(|row| u64::from(row.bytes)).sum();
         left = left.and_then(|left| left.checked_sub(bytes));
-        // This error ends the reading, and is told to nobody.
+        // This error only stops the scan, and is not returned.
         left.map(drop)
-            .ok_or_else(|| OpenError::io(folder)(io::ErrorKind::Interrupted.into()))
+            .ok_or_else(|| OpenError::io(dir)(io::ErrorKind::Interrupted.into()))
     });
     if left.is_none() {
-        return Ok(Looked::AtSome);
+        return Ok(CheckCoverage::Partial);
     }
     let recovered = recovered?;
     if let Some(what) = closed.and_then(|closed| closed.contradicts(&recovered)) {
-        let folder = folder.to_owned();
-        return Err(OpenError::Damaged { folder, what });
+        let dir = dir.to_owned();
+        return Err(OpenError::Damaged { folder: dir, what });
     }
-    check_tail(folder, extent.as_ref(), &recovered)?;
-    check_end(&files, &log_folder, &recovered)?;
-    Ok(Looked::Through)
+    check_tail(dir, extent.as_ref(), &recovered)?;
+    check_end(&files, &log_dir, &recovered)?;
+    Ok(CheckCoverage::Complete)
 }
 
-impl Closed {
-    /// What the last close wrote; nothing after a crash.
-    fn read(files: &dyn Files, folder: &Path) -> Result<Option<Self>, OpenError> {
-        let data = read_file(files, &folder.join(CLOSED_FILE)).map_err(OpenError::io(folder))?;
-        // A corrupt note only costs the recovery that follows a crash.
-        Ok(data.and_then(|data| decode_note(CLOSED_FORMAT, &data)))
+impl ShutdownRecord {
+    /// Reads the shutdown record. Returns `None` after a crash.
+    fn read(files: &dyn Files, dir: &Path) -> Result<Option<Self>, OpenError> {
+        let data = read_file(files, &dir.join(CLOSED_FILE)).map_err(OpenError::io(dir))?;
+        // A corrupt record only causes an ordinary crash recovery.
+        Ok(data.and_then(|data| decode_small_file(CLOSED_FORMAT, &data)))
     }
 
-    /// Why this cannot be the log that was closed. After an orderly close nothing is written before the note of it is
-    /// removed, so the log must be exactly as it was.
+    /// Describes how the log differs from the one that was closed, if it does. Nothing is written while the shutdown
+    /// record exists, so they must match exactly.
     fn contradicts(&self, recovered: &Recovered) -> Option<String> {
         if recovered.last != self.last {
             return Some(format!(
@@ -318,10 +314,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_note_of_an_orderly_close_comes_back(closed in any_value::<Closed>(), cut in any::<usize>()) {
-            let written = encode_note(CLOSED_FORMAT, &closed);
-            prop_assert_eq!(decode_note::<Closed>(CLOSED_FORMAT, &written), Some(closed));
-            prop_assert_eq!(decode_note::<Closed>(CLOSED_FORMAT, &written[..cut % written.len()]), None);
+        fn shutdown_record_round_trips(closed in any_value::<ShutdownRecord>(), cut in any::<usize>()) {
+            let written = encode_small_file(CLOSED_FORMAT, &closed);
+            prop_assert_eq!(decode_small_file::<ShutdownRecord>(CLOSED_FORMAT, &written), Some(closed));
+            prop_assert_eq!(decode_small_file::<ShutdownRecord>(CLOSED_FORMAT, &written[..cut % written.len()]), None);
         }
     }
 }

@@ -1,7 +1,7 @@
-//! Bringing the index up to the end of the log at a start.
+//! Replays the log into the index at startup.
 //!
-//! The cleaner does not wait for checkpoints. A checkpoint may therefore point into segments that are gone; the copies of their
-//! rows are behind it in the log. Once its own segment is gone it is of no use, and all of the log is behind it anyway.
+//! The cleaner does not wait for checkpoints, so a checkpoint may point into removed segments. The copies of their rows
+//! then follow it in the log. A checkpoint whose own segment was removed is useless, because the entire log follows it.
 
 use std::io;
 use std::path::Path;
@@ -9,18 +9,18 @@ use std::path::Path;
 use bytes::Bytes;
 
 use super::IndexStart;
+use crate::data_dir::OpenError;
 use crate::files::Files;
-use crate::folder::OpenError;
 use crate::index::{Checkpoint, Entry, Index, IndexError};
 use crate::log::LogPosition;
 use crate::log::recovery::{Commit, Recovered, Scan, header_from, recover};
 use crate::sync::Ordering;
 
-/// Reads what the index lacks from the log in `folder`: what follows its checkpoint, or else everything.
-pub(super) fn replay(files: &dyn Files, folder: &Path, index: &Index) -> Result<(Recovered, IndexStart), OpenError> {
+/// Replays the log in `dir` from the index's checkpoint, or from the start if it has no usable one.
+pub(super) fn replay(files: &dyn Files, dir: &Path, index: &Index) -> Result<(Recovered, IndexStart), OpenError> {
     let behind = |checkpoint| Replay {
         files,
-        folder,
+        dir,
         index,
         checkpoint,
         rows: 0,
@@ -31,23 +31,23 @@ pub(super) fn replay(files: &dyn Files, folder: &Path, index: &Index) -> Result<
             Ok((recovered, rows)) => return Ok((recovered, IndexStart::Resumed { rows })),
             Err(why) => tracing::info!(%why, "rebuilding the index from the log"),
         }
-        index.clear().map_err(OpenError::io(folder))?;
+        index.clear().map_err(OpenError::io(dir))?;
     }
     let rebuilt = behind(Checkpoint::default()).read(Scan::Everything)?;
-    let (recovered, rows) = rebuilt.map_err(|error| OpenError::io(folder)(error.0))?;
+    let (recovered, rows) = rebuilt.map_err(|error| OpenError::io(dir)(error.0))?;
     Ok((recovered, IndexStart::Rebuilt { rows }))
 }
 
 struct Replay<'a> {
     files: &'a dyn Files,
-    folder: &'a Path,
+    dir: &'a Path,
     index: &'a Index,
-    /// Where it began. The counts of bytes follow the index.
+    /// The checkpoint at which the replay started. Its counts of live bytes are updated along with the index.
     checkpoint: Checkpoint,
     rows: u64,
 }
 
-/// The log and how many rows were taken from it, unless the index failed.
+/// The log and the number of replayed rows, unless the index failed.
 type Replayed = Result<(Recovered, u64), IndexError>;
 
 impl Replay<'_> {
@@ -58,7 +58,7 @@ impl Replay<'_> {
             position: indexed,
             ..
         } = self.checkpoint;
-        match header_from(self.files, self.folder, segment)? {
+        match header_from(self.files, self.dir, segment)? {
             Some(header) if (header.segment, header.salt) == (segment, salt) => {
                 self.read(Scan::From { segment, indexed })
             }
@@ -68,16 +68,16 @@ impl Replay<'_> {
     }
 
     fn damaged(&self, what: String) -> OpenError {
-        let folder = self.folder.to_owned();
-        OpenError::Damaged { folder, what }
+        let dir = self.dir.to_owned();
+        OpenError::Damaged { folder: dir, what }
     }
 
     fn read(mut self, scan: Scan) -> Result<Replayed, OpenError> {
-        let (folder, mut failed) = (self.folder, None);
-        let recovered = recover(self.files, folder, scan, &mut |commit| {
+        let (dir, mut failed) = (self.dir, None);
+        let recovered = recover(self.files, dir, scan, &mut |commit| {
             self.take(commit).map_err(|error| {
                 failed = Some(error);
-                OpenError::io(folder)(io::ErrorKind::Interrupted.into())
+                OpenError::io(dir)(io::ErrorKind::Interrupted.into())
             })
         });
         if let Some(error) = failed {
@@ -101,10 +101,10 @@ impl Replay<'_> {
             return Ok(());
         }
         let live = &mut self.checkpoint.live;
-        // This commit may be in the page cache alone, but it proves that those before it are durable.
+        // This commit may exist only in the page cache, but it proves that all earlier ones are durable.
         if self.index.is_memtable_full() {
             let before = Checkpoint::new(commit.first - 1, &commit.segment, live.clone());
-            // A step writes several times as much as a checkpoint. A start must not wait for a whole merge.
+            // A merge step writes several times as much as a checkpoint. A start must not wait for an entire merge.
             if self.index.checkpoint(before)? && self.index.merge_step()? {
                 self.index.merge_step()?;
             }

@@ -1,25 +1,25 @@
-//! The table of rows that are on their way to the disk, and how its threads and those who wait tell each other.
+//! The state that callers and workers share, and their synchronisation.
 //!
-//! A caller with a batch waits for memory, then for the disk; the writer waits for batches, the settler for groups that
-//! are durable. All of them look and go to sleep under the table's lock, or ask for the next wake-up before they look,
-//! so that none sleeps through what it waits for.
+//! A caller waits for memory and then for durability, the writer waits for batches, and the settler waits for durable
+//! groups. To avoid lost wake-ups, each either checks its condition and sleeps under the table's lock, or registers for
+//! a notification before it checks.
 
 use std::collections::VecDeque;
 use std::fmt::Display;
 use std::sync::Arc;
 
 use super::gather::Gather;
-use super::{Engine, Placed, Position, Room, RowsError, Taking};
+use super::{AppendedRow, Engine, Position, RowsError, SpaceClass, WriteAdmission};
 use crate::dirty::{Dirty, content_bytes};
 use crate::fault::StorageFault;
-use crate::rows::{Batch, NODE_STOPS};
+use crate::rows::{Batch, SHUTTING_DOWN};
 use crate::sync::{Mutex, MutexGuard, PoisonError};
 
-/// The largest batch, keys and values together.
+/// The maximum bytes of keys and values in a batch.
 pub const BATCH_MAX_BYTES: usize = 8 << 20;
-/// Batches not in the index yet, keys and values together, from which on `ready` waits for the disk.
+/// `ready` waits while unsettled batches hold more bytes of keys and values than this.
 const HELD_MAX_BYTES: usize = 32 << 20;
-/// And from which on `apply` does, for those who did not ask.
+/// `apply` blocks above this limit, which bounds the memory of callers that did not await `ready`.
 const HELD_HARD_MAX_BYTES: usize = 2 * HELD_MAX_BYTES;
 
 /// Whether a step found something to do.
@@ -27,26 +27,26 @@ const HELD_HARD_MAX_BYTES: usize = 2 * HELD_MAX_BYTES;
 pub(crate) enum Step {
     Worked,
     Idle,
-    /// There is something to do, once the disk has room.
+    /// There is work, but it must wait until the disk accepts writes.
     Stalled,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum State {
     Open,
-    /// No new batches; what is there is finished.
+    /// New batches are rejected, and applied ones are still written.
     Closing,
-    /// Nothing more, because of this.
+    /// The store has stopped, for this reason.
     Closed(Arc<str>),
 }
 
 pub(super) struct Table {
     pub(crate) dirty: Dirty,
     pub(super) gather: Gather,
-    /// Durable rows on their way into the index.
-    pub(crate) to_settle: VecDeque<(Position, Vec<Placed>)>,
+    /// Durable rows that are waiting to be added to the index.
+    pub(crate) to_settle: VecDeque<(Position, Vec<AppendedRow>)>,
     pub state: State,
-    pub taking: Taking,
+    pub taking: WriteAdmission,
     /// A group waits until the disk accepts it.
     pub(super) is_stalled: bool,
     /// Why it waits, unless the disk is full.
@@ -54,21 +54,24 @@ pub(super) struct Table {
 }
 
 pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // A panic closes the store (see `DiskRows`), which the next caller finds written in the table.
+    // Poisoning can be ignored: a panic closes the store (see `DiskRows`), and the next caller finds that in the table.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Engine {
-    pub fn apply(&self, batch: Batch) -> Result<Position, RowsError> {
-        self.apply_within(batch, Room::New)
+    pub(crate) fn apply(&self, batch: Batch) -> Result<Position, RowsError> {
+        self.apply_within(batch, SpaceClass::New)
     }
 
-    pub fn apply_within(&self, batch: Batch, room: Room) -> Result<Position, RowsError> {
+    pub(crate) fn apply_within(&self, batch: Batch, class: SpaceClass) -> Result<Position, RowsError> {
         check_size(&batch)?;
         let mut table = self.open_table()?;
-        self.check_room(&mut table, room)?;
+        self.check_space(&mut table, class)?;
         while table.dirty.held_bytes() > HELD_HARD_MAX_BYTES {
-            table = self.room.wait(table).unwrap_or_else(PoisonError::into_inner);
+            table = self
+                .capacity_changed
+                .wait(table)
+                .unwrap_or_else(PoisonError::into_inner);
             table.check()?;
         }
         let is_first = table.dirty.is_idle();
@@ -81,11 +84,11 @@ impl Engine {
         Ok(position)
     }
 
-    /// Waits until there is memory for more batches, without keeping a thread.
-    pub async fn ready(&self) -> Result<(), RowsError> {
+    /// Waits asynchronously until there is memory for more batches.
+    pub(crate) async fn ready(&self) -> Result<(), RowsError> {
         loop {
-            // Made before the look, so that it hears of what changes after it.
-            let settled = self.settled_some.notified();
+            // Register before the check, so that no notification is missed.
+            let settled = self.memory_freed.notified();
             if self.open_table()?.dirty.held_bytes() <= HELD_MAX_BYTES {
                 return Ok(());
             }
@@ -93,23 +96,23 @@ impl Engine {
         }
     }
 
-    pub fn durable_so_far(&self) -> Position {
+    pub(crate) fn durable_so_far(&self) -> Position {
         self.progress.durable_so_far()
     }
 
     /// Waits until everything up to `position` is on disk.
-    pub async fn durable(&self, position: Position) -> Result<(), RowsError> {
+    pub(crate) async fn durable(&self, position: Position) -> Result<(), RowsError> {
         self.progress.wait(position).await
     }
 
     /// Waits until the store has failed or was abandoned.
-    pub async fn failure(&self) -> RowsError {
+    pub(crate) async fn failure(&self) -> RowsError {
         self.progress.end().await
     }
 
-    /// Closes the store for good and returns the error that everybody gets from now on.
+    /// Closes the store permanently, and returns the error that all requests now receive.
     pub(crate) fn fail(&self, why: impl Display) -> RowsError {
-        let why: Arc<str> = format!("{}: {why}", self.folder.display()).into();
+        let why: Arc<str> = format!("{}: {why}", self.dir.display()).into();
         let mut table = locked(&self.table);
         if let State::Closed(first) = &table.state {
             return RowsError::Closed(first.to_string());
@@ -119,12 +122,12 @@ impl Engine {
         RowsError::Closed(why.to_string())
     }
 
-    /// As a crash would: everything that is not durable now is lost.
+    /// Stops the store as a crash would: changes that are not durable are lost.
     pub(crate) fn abandon(&self) {
-        self.set_closed(&mut locked(&self.table), NODE_STOPS.into());
+        self.set_closed(&mut locked(&self.table), SHUTTING_DOWN.into());
     }
 
-    /// Refuses new batches from now on. Those applied are still written and settled.
+    /// Rejects new batches from now on. Applied batches are still written and settled.
     pub(crate) fn begin_close(&self) {
         let mut table = locked(&self.table);
         if table.state == State::Open {
@@ -143,10 +146,10 @@ impl Engine {
     }
 
     fn wake_all(&self) {
-        for waiting in [&self.to_write, &self.to_settle, &self.to_clean, &self.room] {
+        for waiting in [&self.to_write, &self.to_settle, &self.to_clean, &self.capacity_changed] {
             waiting.notify_all();
         }
-        self.settled_some.notify_waiters();
+        self.memory_freed.notify_waiters();
     }
 
     pub(super) fn open_table(&self) -> Result<MutexGuard<'_, Table>, RowsError> {
@@ -156,7 +159,7 @@ impl Engine {
     }
 }
 
-/// Refuses batches over [`BATCH_MAX_BYTES`].
+/// Rejects batches over [`BATCH_MAX_BYTES`].
 fn check_size(batch: &Batch) -> Result<(), RowsError> {
     match content_bytes(batch) {
         bytes if bytes > BATCH_MAX_BYTES => Err(RowsError::TooLarge {
@@ -171,7 +174,7 @@ impl Table {
     fn check(&self) -> Result<(), RowsError> {
         match &self.state {
             State::Open => Ok(()),
-            State::Closing => Err(RowsError::Closed(NODE_STOPS.into())),
+            State::Closing => Err(RowsError::Closed(SHUTTING_DOWN.into())),
             State::Closed(why) => Err(RowsError::Closed(why.to_string())),
         }
     }

@@ -1,7 +1,7 @@
 //! Pages that were recently read and verified.
 //!
-//! Each page belongs to one small set, in which it replaces the least recently used page. With a single place per page, pages
-//! would evict each other long before the cache was full, and every miss decompresses a page.
+//! Each page belongs to one small set, in which it replaces the least recently used page. With a single place per page,
+//! pages would evict each other long before the cache was full, and every miss decompresses a page.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -19,7 +19,7 @@ type Set = [Option<(PageId, Page)>; SET_PAGES];
 pub(super) struct Cache(Vec<Mutex<Set>>);
 
 impl Cache {
-    /// A cache without a whole set keeps nothing.
+    /// A cache with fewer pages than one set stores nothing.
     pub(super) fn new(pages: u64) -> Self {
         let sets = pages.min(PAGES_MAX) / SET_PAGES as u64;
         Self((0..sets).map(|_| Mutex::default()).collect())

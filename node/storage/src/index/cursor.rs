@@ -1,4 +1,4 @@
-//! Reading the memtable and several runs together, in the order of their keys.
+//! Iterates over the memtable and several runs in key order.
 
 use std::collections::btree_map::Range;
 use std::sync::Arc;
@@ -8,59 +8,59 @@ use bytes::Bytes;
 use super::entry::Slot;
 use super::page::Page;
 use super::run::Run;
-use super::table::{Table, Wanted};
+use super::table::{ReadHint, Table};
 use super::{IndexError, Memtable};
 
-/// Stands at a slot of one source.
+/// A position at a slot of one source.
 trait Cursor {
     fn key(&self) -> &[u8];
     fn slot(&self) -> &[u8];
-    /// Goes to the next slot; false if there is none.
+    /// Moves to the next slot. Returns `false` at the end.
     fn advance(&mut self) -> Result<bool, IndexError>;
-    /// The table whose first slot this is.
-    fn begins(&self) -> Option<&Arc<Table>>;
+    /// The current table, if the cursor is at its first slot.
+    fn table_at_start(&self) -> Option<&Arc<Table>>;
 }
 
 struct InMemory<'a> {
-    now: (&'a Vec<u8>, &'a Bytes),
+    current: (&'a Vec<u8>, &'a Bytes),
     rest: Range<'a, Vec<u8>, Bytes>,
 }
 
 impl Cursor for InMemory<'_> {
     fn key(&self) -> &[u8] {
-        self.now.0
+        self.current.0
     }
 
     fn slot(&self) -> &[u8] {
-        self.now.1
+        self.current.1
     }
 
     fn advance(&mut self) -> Result<bool, IndexError> {
-        Ok(self.rest.next().map(|next| self.now = next).is_some())
+        Ok(self.rest.next().map(|next| self.current = next).is_some())
     }
 
-    fn begins(&self) -> Option<&Arc<Table>> {
+    fn table_at_start(&self) -> Option<&Arc<Table>> {
         None
     }
 }
 
 struct InRun<'a> {
-    /// The table that it stands in, and those behind it.
+    /// The current table and all later ones.
     tables: &'a [Arc<Table>],
-    /// The pages from the root to the leaf, and where it stands in each.
+    /// The pages from the root to the leaf, with the position in each.
     path: Vec<(Page, usize)>,
     key: Vec<u8>,
 }
 
 impl InRun<'_> {
-    /// Completes the path, to the first slot that is not below `from`; false if no table is left.
-    fn descend(&mut self, from: &[u8], wanted: Wanted) -> Result<bool, IndexError> {
+    /// Extends the path to the first slot at or after `from`. Returns `false` if no table is left.
+    fn descend(&mut self, from: &[u8], hint: ReadHint) -> Result<bool, IndexError> {
         let Some(table) = self.tables.first() else {
             return Ok(false);
         };
         while self.path.len() <= table.summary.depth {
             let page = match self.path.last() {
-                Some((branch, number)) => table.child(branch.value(*number), wanted)?,
+                Some((branch, number)) => table.child(branch.value(*number), hint)?,
                 None => table.root.clone(),
             };
             let number = page.seek(from);
@@ -91,26 +91,26 @@ impl Cursor for InRun<'_> {
             Some((_, number)) => *number += 1,
             None => self.tables = &self.tables[1..],
         }
-        self.descend(&[], Wanted::Once)
+        self.descend(&[], ReadHint::Once)
     }
 
-    fn begins(&self) -> Option<&Arc<Table>> {
+    fn table_at_start(&self) -> Option<&Arc<Table>> {
         let is_first = self.path.iter().all(|(_, number)| *number == 0);
         self.tables.first().filter(|_| is_first)
     }
 }
 
-/// See the module. It has the cursors that are not at their end with their ages, sorted by key and then the newest first.
-pub(super) struct Merged<'a>(Vec<(Box<dyn Cursor + 'a>, usize)>);
+/// A merging cursor. It holds the unfinished cursors with their ages, sorted by key and then from newest to oldest.
+pub(super) struct MergingCursor<'a>(Vec<(Box<dyn Cursor + 'a>, usize)>);
 
-impl<'a> Merged<'a> {
-    /// Stands at the first key that is not below `from`. Runs come the oldest first.
+impl<'a> MergingCursor<'a> {
+    /// Starts at the first key at or after `from`. `runs` must be ordered from oldest to newest.
     pub(super) fn new(memtable: Option<&'a Memtable>, runs: &'a [Run], from: &[u8]) -> Result<Self, IndexError> {
         let mut cursors: Vec<(Box<dyn Cursor>, usize)> = Vec::with_capacity(runs.len() + 1);
         if let Some(memtable) = memtable {
             let mut rest = memtable.slots_from(from);
-            if let Some(now) = rest.next() {
-                cursors.push((Box::new(InMemory { now, rest }), 0));
+            if let Some(current) = rest.next() {
+                cursors.push((Box::new(InMemory { current, rest }), 0));
             }
         }
         for (run, age) in runs.iter().rev().zip(1..) {
@@ -120,7 +120,7 @@ impl<'a> Merged<'a> {
                 path: Vec::new(),
                 key: Vec::new(),
             };
-            if cursor.descend(from, Wanted::Again)? {
+            if cursor.descend(from, ReadHint::Again)? {
                 cursors.push((Box::new(cursor), age));
             }
         }
@@ -128,24 +128,24 @@ impl<'a> Merged<'a> {
         Ok(Self(cursors))
     }
 
-    /// The key that it stands at, and its newest slot.
-    pub(super) fn now(&self) -> Option<(&[u8], Slot<'_>)> {
+    /// The current key and its newest slot.
+    pub(super) fn current(&self) -> Option<(&[u8], Slot<'_>)> {
         self.0.first().map(|(cursor, _)| (cursor.key(), Slot(cursor.slot())))
     }
 
-    /// Whether that key has an entry in a run that is older than all of these.
+    /// Whether the current key has an entry in a run that is older than all sources of this cursor.
     pub(super) fn hides(&self) -> bool {
         Slot(self.0[self.sources() - 1].0.slot()).hides()
     }
 
-    /// The table that begins with that key, if no other source has a key before its end.
+    /// The table that starts with the current key, if no other source overlaps it.
     pub(super) fn lone_table(&self) -> Option<&Arc<Table>> {
-        let table = self.0.first()?.0.begins()?;
+        let table = self.0.first()?.0.table_at_start()?;
         let is_alone = self.0.get(1).is_none_or(|(next, _)| *next.key() > *table.summary.last);
         is_alone.then_some(table)
     }
 
-    /// Goes from that key to the next. Returns the number of its stale slots, which the newest one hides.
+    /// Moves to the next key. Returns the number of stale slots of the previous key, which its newest slot hides.
     pub(super) fn advance(&mut self) -> Result<usize, IndexError> {
         let sources = self.sources();
         for at in (0..sources).rev() {
@@ -162,14 +162,14 @@ impl<'a> Merged<'a> {
         Ok(sources - 1)
     }
 
-    /// How many sources have that key.
+    /// The number of sources that have the current key.
     fn sources(&self) -> usize {
         let key = self.0[0].0.key();
         1 + self.0[1..].iter().take_while(|(other, _)| other.key() == key).count()
     }
 }
 
-/// The first key above this one.
+/// The smallest key that is greater than `key`.
 pub(super) fn after(key: &[u8]) -> Vec<u8> {
     [key, &[0]].concat()
 }

@@ -1,4 +1,4 @@
-//! What the index knows of a row, and how that is stored.
+//! Index entries and their encoding.
 
 use bytes::Bytes;
 use trellis_env::tags::table::INLINE_BODIES;
@@ -6,7 +6,7 @@ use trellis_env::tags::table::INLINE_BODIES;
 use super::IndexError;
 use crate::log::LogPosition;
 
-/// Values up to this size are kept in the index too. Most heads of rows are smaller.
+/// Values up to this size are also stored in the index. The metadata of most rows is smaller.
 const INDEX_VALUE_MAX_BYTES: usize = 512;
 
 /// Bits of the first byte of a slot.
@@ -14,17 +14,17 @@ const LIVE: u8 = 1;
 const HAS_VALUE: u8 = 2;
 const HIDES: u8 = 4;
 
-/// What the index knows of a row.
+/// The index entry of a row.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub place: LogPosition,
-    /// The value, when it is small and no body.
+    /// The value, if it is small and not an inline body.
     pub value: Option<Bytes>,
 }
 
 impl Entry {
-    /// The entry for a row with that value at that place.
-    pub fn new(key: &[u8], place: LogPosition, value: &Bytes) -> Self {
+    /// The entry for a row with this key, log location and value.
+    pub(crate) fn new(key: &[u8], place: LogPosition, value: &Bytes) -> Self {
         let is_kept = value.len() <= INDEX_VALUE_MAX_BYTES && key.first() != Some(&INLINE_BODIES);
         Self {
             place,
@@ -33,8 +33,8 @@ impl Entry {
     }
 }
 
-/// What is stored under a key: an entry or its removal, and whether that hides an entry of an older run. A removal that hides
-/// nothing is not stored.
+/// An encoded entry or removal, with a flag for whether it hides an entry of an older run. A removal that hides nothing
+/// is not stored.
 #[derive(Clone, Copy)]
 pub(super) struct Slot<'a>(pub(super) &'a [u8]);
 
@@ -45,12 +45,12 @@ impl Slot<'_> {
             return vec![hides];
         };
         let flags = hides | LIVE | if value.is_some() { HAS_VALUE } else { 0 };
-        let (head, mut room) = ((flags, place.segment, place.offset, place.bytes), [0; 21]);
-        let head = postcard::to_slice(&head, &mut room).expect("the largest numbers fit");
+        let (head, mut buffer) = ((flags, place.segment, place.offset, place.bytes), [0; 21]);
+        let head = postcard::to_slice(&head, &mut buffer).expect("the buffer fits the largest numbers");
         [head, value.as_deref().unwrap_or_default()].concat()
     }
 
-    /// The entry in these bytes, which it keeps; nothing for a removal.
+    /// Decodes a slot without copying its value. Returns `None` for a removal.
     pub(super) fn decode(slot: &Bytes) -> Result<Option<Entry>, IndexError> {
         if !Slot(slot).is_live() {
             return Ok(None);

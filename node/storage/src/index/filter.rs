@@ -1,16 +1,16 @@
-//! Bloom filters: most leaves that lack a key need not be read to find that out.
+//! Bloom filters, with which most lookups of absent keys avoid reading a leaf.
 
-/// With these, one key in a hundred that is not there seems to be.
+/// These parameters give a false positive rate of 1%.
 const BITS_PER_KEY: usize = 10;
 const PROBES: usize = 6;
 /// 2^64 divided by the golden ratio.
 const MIX: u64 = 0x9E37_79B9_7F4A_7C15;
 
-/// A key as filters see it. Filters lie on disk: another hash is another format of the index.
+/// The hash of a key. Filters are stored on disk, so changing the hash function changes the index format.
 #[derive(Clone, Copy)]
-pub(super) struct Hashed(u32);
+pub(super) struct KeyHash(u32);
 
-impl Hashed {
+impl KeyHash {
     pub(super) fn of(key: &[u8]) -> Self {
         Self(crc32fast::hash(key))
     }
@@ -39,6 +39,6 @@ impl Hashed {
 pub(super) fn filter<'a>(keys: impl ExactSizeIterator<Item = &'a [u8]>) -> Vec<u8> {
     let bytes = (keys.len() * BITS_PER_KEY).div_ceil(8);
     let mut filter = vec![0; bytes];
-    keys.for_each(|key| Hashed::of(key).add_to(&mut filter));
+    keys.for_each(|key| KeyHash::of(key).add_to(&mut filter));
     filter
 }

@@ -1,7 +1,7 @@
-//! The manifest: which tables make up the index, and how far in the log they reach.
+//! The manifest, which lists the tables of the index and the log position that they cover.
 //!
-//! It is replaced as a whole, after its tables are on disk and before others are removed. Files that it does not name were left
-//! by a crash.
+//! It is replaced atomically, after new tables are durable and before obsolete ones are removed. Files that it does not
+//! list were left by a crash.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -15,36 +15,36 @@ use serde::{Deserialize, Serialize};
 use super::run::Run;
 use super::table::{Summary, Table};
 use super::{Index, Layers};
-use crate::files::{Files, read_file, renew_folder, replace_file};
-use crate::log::format::{SegmentHeader, decode_note, encode_note};
+use crate::files::{Files, force_dir_sync, read_file, replace_file};
+use crate::log::format::{SegmentHeader, decode_small_file, encode_small_file};
 
 const MANIFEST_FILE: &str = "manifest";
-/// What [`replace_file`] writes before it is that.
-const FRESH_MANIFEST_FILE: &str = "manifest.new";
-/// Of the manifest and its tables. An index of another format is rebuilt.
+/// The temporary file from which [`replace_file`] creates the manifest.
+const TEMP_MANIFEST_FILE: &str = "manifest.new";
+/// The format of the manifest and its tables. An index of another format is rebuilt.
 const INDEX_FORMAT: u8 = 1;
 
-/// How far in the log the tables reach.
+/// The part of the log that the tables cover.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Checkpoint {
-    /// They have everything up to here, which is durable and the end of a group.
+    /// The tables contain all changes up to this position, which is durable and the end of a group.
     pub position: u64,
-    /// No segment before this one has anything later.
+    /// All later changes are in this segment or after it.
     pub segment: u64,
-    /// Of that segment; another log has another one.
+    /// The salt of that segment, which distinguishes this log from others.
     pub salt: [u8; 16],
-    /// How many bytes of each segment they point to.
+    /// The live bytes of each segment at that position.
     pub live: BTreeMap<u64, u64>,
 }
 
 impl Checkpoint {
-    /// The checkpoint of the index in `folder`, if its manifest is readable.
-    pub fn read(files: &dyn Files, folder: &Path) -> Option<Self> {
-        let data = read_file(files, &folder.join(MANIFEST_FILE)).ok()??;
-        decode_note::<(Option<Checkpoint>, Vec<Run<Summary>>)>(INDEX_FORMAT, &data)?.0
+    /// The checkpoint of the index in `dir`, if its manifest is readable.
+    pub(crate) fn read(files: &dyn Files, dir: &Path) -> Option<Self> {
+        let data = read_file(files, &dir.join(MANIFEST_FILE)).ok()??;
+        decode_small_file::<(Option<Checkpoint>, Vec<Run<Summary>>)>(INDEX_FORMAT, &data)?.0
     }
 
-    pub fn new(position: u64, segment: &SegmentHeader, live: BTreeMap<u64, u64>) -> Self {
+    pub(crate) fn new(position: u64, segment: &SegmentHeader, live: BTreeMap<u64, u64>) -> Self {
         Self {
             position,
             segment: segment.segment,
@@ -61,12 +61,12 @@ pub(super) fn numbers(runs: &[Run]) -> BTreeSet<u64> {
 }
 
 impl Index {
-    /// Makes a new index what it was at its last checkpoint. Without one, or where files are not right, it stays empty.
+    /// Loads the last checkpoint into a new index. If there is none, or its files are corrupt, the index stays empty.
     pub(super) fn restore(&self) -> io::Result<()> {
-        let files = self.folder.files.as_ref();
-        renew_folder(files, &self.folder.path.join(FRESH_MANIFEST_FILE))?;
+        let files = self.dir.files.as_ref();
+        force_dir_sync(files, &self.dir.path.join(TEMP_MANIFEST_FILE))?;
         let found = self.read_manifest().or_else(|error| {
-            // These say nothing about its files.
+            // These errors do not indicate corrupt files.
             if let Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM) = Errno::from_io_error(&error) {
                 return Err(error);
             }
@@ -77,10 +77,10 @@ impl Index {
             return self.clear();
         };
         let numbers = numbers(&runs);
-        let mut named: BTreeSet<_> = numbers.iter().map(|number| self.folder.table(*number)).collect();
-        named.insert(self.folder.path.join(MANIFEST_FILE));
-        for name in files.list(&self.folder.path)? {
-            let path = self.folder.path.join(name);
+        let mut named: BTreeSet<_> = numbers.iter().map(|number| self.dir.table(*number)).collect();
+        named.insert(self.dir.path.join(MANIFEST_FILE));
+        for name in files.list(&self.dir.path)? {
+            let path = self.dir.path.join(name);
             if !named.contains(&path) {
                 files.remove(&path)?;
             }
@@ -92,25 +92,25 @@ impl Index {
         Ok(())
     }
 
-    /// Forgets everything, on disk too.
-    pub fn clear(&self) -> io::Result<()> {
+    /// Empties the index, and removes its files.
+    pub(crate) fn clear(&self) -> io::Result<()> {
         *self.manifest() = None;
         *self.layers_mut() = Layers::new(self.sizes);
-        let (files, folder) = (&self.folder.files, &self.folder.path);
-        for name in files.list(folder)? {
-            files.remove(&folder.join(name))?;
+        let (files, dir) = (&self.dir.files, &self.dir.path);
+        for name in files.list(dir)? {
+            files.remove(&dir.join(name))?;
         }
-        files.sync_folder(folder)
+        files.sync_dir(dir)
     }
 
     fn read_manifest(&self) -> io::Result<Option<(Checkpoint, Vec<Run>)>> {
-        let Some(data) = read_file(self.folder.files.as_ref(), &self.folder.path.join(MANIFEST_FILE))? else {
+        let Some(data) = read_file(self.dir.files.as_ref(), &self.dir.path.join(MANIFEST_FILE))? else {
             return Ok(None);
         };
-        let (checkpoint, runs): (Option<Checkpoint>, Vec<Run<Summary>>) = decode_note(INDEX_FORMAT, &data)
+        let (checkpoint, runs): (Option<Checkpoint>, Vec<Run<Summary>>) = decode_small_file(INDEX_FORMAT, &data)
             .ok_or_else(|| io::Error::other("its manifest is corrupt or from another version"))?;
         let open = |run: &Run<Summary>| {
-            let tables = run.tables.iter().map(|table| Table::open(&self.folder, table.clone()));
+            let tables = run.tables.iter().map(|table| Table::open(&self.dir, table.clone()));
             Ok(run.with(tables.collect::<io::Result<Vec<Arc<Table>>>>()?))
         };
         let runs = runs.iter().map(open).collect::<io::Result<_>>()?;
@@ -122,7 +122,7 @@ impl Index {
             .iter()
             .map(|run| run.with(run.tables.iter().map(|table| &table.summary).collect()))
             .collect();
-        let data = encode_note(INDEX_FORMAT, &(checkpoint, runs));
-        replace_file(self.folder.files.as_ref(), &self.folder.path.join(MANIFEST_FILE), &data)
+        let data = encode_small_file(INDEX_FORMAT, &(checkpoint, runs));
+        replace_file(self.dir.files.as_ref(), &self.dir.path.join(MANIFEST_FILE), &data)
     }
 }

@@ -1,6 +1,6 @@
 //! The memtable: the slots that have changed since the last checkpoint.
 //!
-//! Most lookups are for keys that it does not hold. A Bloom filter answers them without a search of the tree.
+//! Most lookups are for keys that it does not hold. A Bloom filter rejects them without a search of the tree.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Range;
@@ -8,7 +8,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 
-use super::filter::Hashed;
+use super::filter::KeyHash;
 
 /// Memory that a slot takes, in addition to its key and its bytes.
 const SLOT_OVERHEAD_BYTES: usize = 112;
@@ -35,12 +35,12 @@ impl Memtable {
         self.bytes as u64
     }
 
-    pub(super) fn get(&self, key: &[u8], hashed: Hashed) -> Option<&Bytes> {
+    pub(super) fn get(&self, key: &[u8], hashed: KeyHash) -> Option<&Bytes> {
         hashed.may_be_in(&self.filter).then(|| self.slots.get(key))?
     }
 
     /// Sets or removes the slot of a key.
-    pub(super) fn set(&mut self, key: &[u8], hashed: Hashed, slot: Option<Bytes>) {
+    pub(super) fn set(&mut self, key: &[u8], hashed: KeyHash, slot: Option<Bytes>) {
         let bytes = |slot: &Bytes| key.len() + slot.len() + SLOT_OVERHEAD_BYTES;
         let replaced = match slot {
             Some(slot) => {

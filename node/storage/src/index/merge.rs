@@ -1,35 +1,35 @@
-//! Merging runs, so that there are few of them and little garbage in them.
+//! Merges runs, to limit their number and their garbage.
 //!
-//! A merge puts a new run before its inputs, and moves their keys there from the lowest on, some tables in each step. After every
-//! step the manifest is written and used-up tables are removed. So a merge takes little room however large it is, lets smaller
-//! ones go first, and goes on after a restart.
+//! A merge inserts a new run before its inputs, and moves their keys to it in ascending order, a few tables per step.
+//! After each step, the manifest is written and exhausted tables are removed. A merge of any size therefore needs
+//! little disk space, can yield to smaller merges, and resumes after a restart.
 //!
-//! A key that is overwritten often, such as the current row of a versioned key, has a stale slot in almost every run, and a scan
-//! reads all of them. Runs are therefore also merged once scans have read as many stale slots as the merge would copy. Each
-//! checkpoint resets that count, so that scans cause little extra merging while many writes arrive.
+//! A key that is overwritten often, such as the current row of a versioned key, has a stale slot in almost every run,
+//! and a scan reads all of them. Runs are therefore also merged once scans have read as many stale slots as the merge
+//! would copy. Each checkpoint resets that count, so that scans cause little extra merging while many writes arrive.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::cursor::{Merged, after};
+use super::cursor::{MergingCursor, after};
 use super::entry::Slot;
 use super::manifest::numbers;
 use super::run::{Run, RunWriter};
 use super::table::Table;
 use super::{Index, IndexError, unless_postponed};
 
-/// A run is merged with all newer ones when they are so many times as large. A higher number means less to write, and more runs
-/// to look into.
+/// A run is merged with all newer ones when their total size is this many times its own. A higher ratio means less
+/// writing, but more runs to search.
 const NEWER_RATIO: u64 = 3;
-/// Everything is merged when one slot of so many is garbage.
+/// All runs are merged when more than one in this many slots is garbage.
 const GARBAGE_RATIO: u64 = 3;
-/// Tables that a step writes, where there is room for them, and keys that it passes.
+/// The maximum number of tables that a step writes, and of keys that it reads.
 const STEP_TABLES: u64 = 4;
 const STEP_KEYS: usize = 1 << 20;
 /// Stale reads count in multiples of this number, so that scans rarely wake the thread that merges.
 const STALE_READS_STEP: u64 = 4096;
 
-/// The runs that a step works on: its output and `inputs` runs behind it.
+/// The runs that a step works on: the output, and the `inputs` runs after it.
 #[derive(Clone, Copy)]
 struct Merge {
     output: usize,
@@ -38,17 +38,17 @@ struct Merge {
 }
 
 impl Index {
-    /// One bounded piece of merging; says whether there was any. One thread calls it at a time.
+    /// Performs a bounded amount of merging, and returns whether there was any. Calls must not overlap.
     pub(crate) fn merge_step(&self) -> Result<bool, IndexError> {
         let runs = self.layers().runs.clone();
         if runs.len() < 2 {
             return Ok(false);
         }
-        let free_bytes = self.folder.files.free_bytes(&self.folder.path)?;
+        let free_bytes = self.dir.files.free_bytes(&self.dir.path)?;
         let spare = free_bytes.saturating_sub(self.sizes.least_free_bytes);
-        // One that has begun may use what others must leave free: it gives that back at its end.
-        let has_room = |merge: &Merge| (spare > 0 || !merge.is_new) && free_bytes > 2 * self.sizes.table_bytes;
-        let Some(merge) = self.choose(&runs, spare).filter(has_room) else {
+        // A merge in progress may use the reserved space, because it releases that space when it finishes.
+        let has_space = |merge: &Merge| (spare > 0 || !merge.is_new) && free_bytes > 2 * self.sizes.table_bytes;
+        let Some(merge) = self.choose(&runs, spare).filter(has_space) else {
             return Ok(false);
         };
         let tables = (spare / self.sizes.table_bytes / 4).clamp(1, STEP_TABLES);
@@ -61,14 +61,14 @@ impl Index {
     }
 
     fn choose(&self, runs: &[Run], spare_bytes: u64) -> Option<Merge> {
-        let begun = runs.iter().rposition(|run| run.inputs > 0).map(|output| Merge {
+        let in_progress = runs.iter().rposition(|run| run.inputs > 0).map(|output| Merge {
             output,
             inputs: runs[output].inputs,
             is_new: false,
         });
         let mut oldest = None;
         let (mut newer, mut slots, budget) = (0, 0, self.merge_budget());
-        for at in (begun.map_or(0, |begun| begun.output + begun.inputs + 1)..runs.len()).rev() {
+        for at in (in_progress.map_or(0, |in_progress| in_progress.output + in_progress.inputs + 1)..runs.len()).rev() {
             // A small run costs a reader as much as a larger one.
             let bytes = runs[at].bytes().max(self.sizes.table_bytes / 2);
             slots += runs[at].slots();
@@ -78,7 +78,7 @@ impl Index {
             }
             newer += bytes;
         }
-        if begun.is_none() && self.is_wasteful(runs, spare_bytes) {
+        if in_progress.is_none() && self.is_wasteful(runs, spare_bytes) {
             oldest = Some(0);
         }
         let new = oldest.map(|output| Merge {
@@ -86,10 +86,10 @@ impl Index {
             inputs: runs.len() - output,
             is_new: true,
         });
-        new.or(begun)
+        new.or(in_progress)
     }
 
-    /// Whether garbage is a large part of the index, or of the room that is left. Cleaning the log makes more of it.
+    /// Whether garbage is a large fraction of the index or of the remaining space. Cleaning the log adds more garbage.
     fn is_wasteful(&self, runs: &[Run], spare_bytes: u64) -> bool {
         let sum = |of: fn(&Arc<Table>) -> u64| runs.iter().flat_map(|run| &run.tables).map(of).sum::<u64>();
         let (garbage, slots) = (sum(|table| table.summary.garbage), sum(|table| table.summary.slots));
@@ -103,7 +103,7 @@ impl Index {
         let next = self.copy(inputs, &mut writer, tables)?;
         let written = writer.finish()?;
         let checkpoint = self.manifest();
-        // Checkpoints may have added runs since, behind all of these.
+        // Checkpoints may have appended runs in the meantime.
         let mut runs = self.layers().runs.to_vec();
         merge.advance(&mut runs, written, next);
         self.write_manifest(checkpoint.as_ref(), &runs)?;
@@ -112,22 +112,22 @@ impl Index {
         self.layers_mut().runs = runs.into();
         drop(checkpoint);
         for number in numbers(inputs).difference(&kept) {
-            self.folder.files.remove(&self.folder.table(*number))?;
+            self.dir.files.remove(&self.dir.table(*number))?;
         }
         Ok(())
     }
 
-    /// Writes the first keys of the inputs; returns the first that is left.
+    /// Writes the first keys of the inputs. Returns the first remaining key.
     fn copy(&self, inputs: &[Run], writer: &mut RunWriter<'_>, tables: u64) -> Result<Option<Vec<u8>>, IndexError> {
-        let mut cursor = Merged::new(None, inputs, &[])?;
+        let mut cursor = MergingCursor::new(None, inputs, &[])?;
         let mut merged = Vec::new();
         for _ in 0..STEP_KEYS {
-            let Some((key, newest)) = cursor.now().filter(|_| writer.files_made() < tables) else {
+            let Some((key, newest)) = cursor.current().filter(|_| writer.files_created() < tables) else {
                 break;
             };
             let is_large = |table: &&Arc<Table>| table.bytes() >= self.sizes.table_bytes / 4;
             if let Some(table) = cursor.lone_table().filter(is_large).cloned() {
-                cursor = Merged::new(None, inputs, &after(&table.summary.last))?;
+                cursor = MergingCursor::new(None, inputs, &after(&table.summary.last))?;
                 writer.add_table(table)?;
                 continue;
             }
@@ -139,12 +139,12 @@ impl Index {
             }
             cursor.advance()?;
         }
-        Ok(cursor.now().map(|(key, _)| key.to_vec()))
+        Ok(cursor.current().map(|(key, _)| key.to_vec()))
     }
 }
 
 impl Merge {
-    /// The keys of the inputs before `next` are in these tables now.
+    /// Updates the runs after a step that moved all input keys before `next` to the tables `written`.
     fn advance(self, runs: &mut Vec<Run>, written: Vec<Arc<Table>>, next: Option<Vec<u8>>) {
         if self.is_new {
             runs.insert(self.output, Run::new(Vec::new(), self.inputs));

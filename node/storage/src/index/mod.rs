@@ -1,11 +1,11 @@
-//! The ordered index behind the commit log: which rows there are, and where in the log each lies.
+//! The ordered index that maps each row's key to its location in the commit log.
 //!
-//! It is a log-structured merge tree. Changes go to the *memtable*. A *checkpoint* writes that as a *run* of sorted tables, and
-//! notes in the *manifest* how far in the log the runs reach; a start reads only the rest of the log. A key is looked for in the
-//! memtable, then in the runs from the newest on. Runs are merged in the background.
+//! It is a log-structured merge tree. Changes go to the *memtable*. A *checkpoint* writes the memtable as a *run* of
+//! sorted tables, and records in the *manifest* which log position the runs cover, so that a start replays only the
+//! rest. A lookup searches the memtable, and then the runs from newest to oldest. Runs are merged in the background.
 //!
-//! It can be rebuilt from the log at any time, and is whenever its files are not right. Small values are kept in it as well: a
-//! listing then reads one ordered structure instead of a place in the log for every row.
+//! The index can always be rebuilt from the log, and is rebuilt if its files are corrupt. It also stores small values,
+//! so that a listing reads one ordered structure instead of one log location per row.
 
 mod cache;
 mod cursor;
@@ -32,31 +32,31 @@ use crate::sync::{Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLoc
 use cache::Cache;
 pub(crate) use entry::Entry;
 use entry::Slot;
-use filter::Hashed;
+use filter::KeyHash;
 pub(crate) use manifest::Checkpoint;
 use memtable::Memtable;
 use run::{Run, RunWriter};
 use scan::Gaps;
-use table::Folder;
+use table::TableDir;
 
-/// A memtable that waits for room on the disk does not grow beyond this; only a rebuild gets so far.
+/// From this memtable size on, a checkpoint is no longer postponed for lack of disk space. Only a rebuild reaches it.
 const MEMTABLE_MAX_BYTES: u64 = 128 << 20;
 
-/// The index cannot go on; what it said.
+/// A failure of the index.
 #[derive(Debug, thiserror::Error)]
 #[error("index error: {0}")]
 pub(crate) struct IndexError(#[from] pub(crate) io::Error);
 
 impl IndexError {
-    pub fn new(error: impl fmt::Display) -> Self {
+    pub(crate) fn new(error: impl fmt::Display) -> Self {
         Self(io::Error::other(error.to_string()))
     }
 }
 
-/// Sizes of an index.
+/// The size limits of an index.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct IndexSizes {
-    /// From this size of the memtable on it should be written.
+    /// The memtable size at which a checkpoint is due.
     pub(crate) memtable_bytes: u64,
     pub(crate) table_bytes: u64,
     pub page_bytes: usize,
@@ -67,10 +67,11 @@ pub(crate) struct IndexSizes {
 
 /// An ordered map from keys to entries. One thread changes it and makes checkpoints, one merges, many read.
 pub(crate) struct Index {
-    folder: Arc<Folder>,
+    dir: Arc<TableDir>,
     sizes: IndexSizes,
     layers: RwLock<Layers>,
-    /// What the manifest says. Held while it and the runs are replaced, and taken before `layers`.
+    /// The checkpoint in the manifest. This lock is held while the manifest and the runs are replaced, and is acquired
+    /// before `layers`.
     manifest: Mutex<Option<Checkpoint>>,
     next_table: AtomicU64,
     /// The number of stale slots that scans have read since the last checkpoint.
@@ -79,7 +80,7 @@ pub(crate) struct Index {
 
 struct Layers {
     memtable: Memtable,
-    /// The oldest first.
+    /// The runs, from oldest to newest.
     runs: Arc<[Run]>,
     gaps: Gaps,
 }
@@ -95,12 +96,12 @@ impl Layers {
 }
 
 impl Index {
-    /// The index in this folder as of its last checkpoint, or an empty one.
-    pub fn open(files: Arc<dyn Files>, folder: &Path, sizes: IndexSizes) -> io::Result<Self> {
+    /// Opens the index at its last checkpoint, or creates an empty one.
+    pub(crate) fn open(files: Arc<dyn Files>, dir: &Path, sizes: IndexSizes) -> io::Result<Self> {
         let index = Self {
-            folder: Arc::new(Folder {
+            dir: Arc::new(TableDir {
                 files,
-                path: folder.to_owned(),
+                path: dir.to_owned(),
                 cache: Cache::new(sizes.cache_bytes / sizes.page_bytes as u64),
             }),
             sizes,
@@ -113,12 +114,12 @@ impl Index {
         Ok(index)
     }
 
-    pub fn get(&self, key: &[u8]) -> Result<Option<Entry>, IndexError> {
-        Ok(self.find(key, Hashed::of(key))?.0)
+    pub(crate) fn get(&self, key: &[u8]) -> Result<Option<Entry>, IndexError> {
+        Ok(self.find(key, KeyHash::of(key))?.0)
     }
 
-    /// The entry of a key, and whether the runs alone have one.
-    fn find(&self, key: &[u8], hashed: Hashed) -> Result<(Option<Entry>, bool), IndexError> {
+    /// The entry of a key, and whether the runs, ignoring the memtable, have an entry for it.
+    fn find(&self, key: &[u8], hashed: KeyHash) -> Result<(Option<Entry>, bool), IndexError> {
         let runs = {
             let layers = self.layers();
             if let Some(slot) = layers.memtable.get(key, hashed) {
@@ -134,9 +135,9 @@ impl Index {
         Ok((None, false))
     }
 
-    /// Sets or removes; returns what was there.
-    pub fn set(&self, key: &[u8], entry: Option<&Entry>) -> Result<Option<Entry>, IndexError> {
-        let hashed = Hashed::of(key);
+    /// Sets or removes an entry, and returns the previous one.
+    pub(crate) fn set(&self, key: &[u8], entry: Option<&Entry>) -> Result<Option<Entry>, IndexError> {
+        let hashed = KeyHash::of(key);
         let (old, hides) = self.find(key, hashed)?;
         let slot = (entry.is_some() || hides).then(|| Bytes::from(Slot::encode(entry, hides)));
         let mut layers = self.layers_mut();
@@ -155,15 +156,15 @@ impl Index {
         self.manifest().clone()
     }
 
-    /// The segment of that checkpoint.
+    /// The segment of the last checkpoint.
     pub(crate) fn checkpoint_segment(&self) -> u64 {
         self.manifest().as_ref().map_or(0, |checkpoint| checkpoint.segment)
     }
 
-    /// Writes the memtable, which has everything up to the checkpoint. Where there is no room it says false, and nothing is
-    /// lost: the next start reads more of the log.
+    /// Writes the memtable, which must be complete up to the checkpoint. Returns `false` if disk space is too low; the
+    /// only consequence is that the next start replays more of the log.
     pub(crate) fn checkpoint(&self, checkpoint: Checkpoint) -> Result<bool, IndexError> {
-        let free = self.folder.files.free_bytes(&self.folder.path)?;
+        let free = self.dir.files.free_bytes(&self.dir.path)?;
         let bytes = self.layers().memtable.bytes();
         let may_wait = bytes < MEMTABLE_MAX_BYTES;
         if may_wait && free < self.sizes.least_free_bytes + bytes {
@@ -181,8 +182,8 @@ impl Index {
         }
     }
 
-    /// Fills an empty index with entries in the order of their keys, which are everything up to the checkpoint.
-    pub fn import(
+    /// Fills an empty index. The entries must be in key order, and complete up to the checkpoint.
+    pub(crate) fn import(
         &self,
         mut entries: impl Iterator<Item = Result<(Bytes, Entry), IndexError>>,
         checkpoint: &Checkpoint,
@@ -200,13 +201,14 @@ impl Index {
         })
     }
 
-    /// Puts a run in the place of the memtable.
+    /// Replaces the memtable with a new run.
     fn add_run(
         &self,
         checkpoint: Checkpoint,
         write: impl FnOnce(&mut RunWriter<'_>) -> Result<(), IndexError>,
     ) -> Result<(), IndexError> {
-        // From the beginning: a merge that waited for the layers meanwhile would keep all readers waiting.
+        // Lock the manifest first. Otherwise a merge could wait for `layers` during the write, which would block all
+        // readers.
         let mut manifest = self.manifest();
         let mut writer = RunWriter::new(self);
         write(&mut writer)?;
@@ -239,7 +241,7 @@ impl Index {
     }
 }
 
-/// Whether something was done that may wait until a temporary fault, such as a full disk, has ended.
+/// Converts a temporary fault, such as a full disk, into `false`, so that the operation can be retried later.
 fn unless_postponed(result: Result<(), IndexError>) -> Result<bool, IndexError> {
     match result {
         Ok(()) => Ok(true),

@@ -1,7 +1,8 @@
-//! A page of a table: sorted keys with their values, which are searched in place.
+//! A page of a table: sorted keys and their values, which are searched in place.
 //!
-//! It has the number of keys, the bounds of its fields, and the fields: the prefix that all keys share, then the rest of each key
-//! and its value. Numbers take four bytes, little endian; bounds take two where the page is short enough.
+//! A page consists of the number of keys, the offsets of its fields, and the fields: the common prefix of all keys, and
+//! then each key's suffix and value. Numbers are four bytes, little-endian, except that offsets are two bytes if the
+//! page is short enough.
 
 use std::cmp::Ordering;
 
@@ -9,7 +10,7 @@ use bytes::Bytes;
 
 const COUNT_BYTES: usize = 4;
 
-/// Bytes that [`PageWriter`] made; their checksum was compared.
+/// The output of a [`PageWriter`], whose checksum has been verified.
 #[derive(Clone)]
 pub(super) struct Page(pub(super) Bytes);
 
@@ -27,7 +28,7 @@ impl Page {
         self.u32(0)
     }
 
-    /// The number of the first key that is not below this one.
+    /// The index of the first key at or after `key`.
     pub(super) fn seek(&self, key: &[u8]) -> usize {
         let prefix = self.field(0);
         let (begin, rest) = key.split_at(prefix.len().min(key.len()));
@@ -47,7 +48,7 @@ impl Page {
         low
     }
 
-    /// A key, in two parts.
+    /// A key, as its prefix and suffix.
     pub(super) fn key(&self, number: usize) -> [&[u8]; 2] {
         [self.field(0), self.field(2 * number + 1)]
     }
@@ -74,17 +75,18 @@ impl Page {
     }
 }
 
-/// Takes keys in rising order.
+/// Builds a page from keys in ascending order.
 #[derive(Default)]
 pub(super) struct PageWriter {
     data: Vec<u8>,
-    /// Where each key begins in them, where its value does, and where that ends.
+    /// For each row, the offsets in `data` of its key, its value and its end.
     rows: Vec<[usize; 3]>,
     prefix: usize,
 }
 
 impl PageWriter {
-    /// Adds a key unless the page would be longer than `max_bytes`. Two always fit, so that a tree narrows towards its root.
+    /// Adds a key unless the page would exceed `max_bytes`. Two keys are always accepted, so that a tree narrows
+    /// towards its root.
     pub(super) fn try_add(&mut self, key: &[u8], value: &[u8], max_bytes: usize) -> bool {
         let shared = &self.data[..self.prefix];
         let prefix = match self.rows.is_empty() {
@@ -108,7 +110,7 @@ impl PageWriter {
         self.rows.iter().map(|[key, value, _]| &self.data[*key..*value])
     }
 
-    /// Returns the page, which has a key, and begins another one.
+    /// Returns the page, which must not be empty, and starts a new one.
     pub(super) fn finish(&mut self) -> Vec<u8> {
         let (keys, prefix) = (self.rows.len(), self.prefix);
         let width = bound_bytes(head_bytes(keys, 2) + self.data.len() - (keys - 1) * prefix);

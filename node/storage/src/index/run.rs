@@ -1,4 +1,4 @@
-//! A run: tables whose keys follow one another.
+//! Runs: sequences of tables with ascending, disjoint key ranges.
 
 use std::io;
 use std::sync::Arc;
@@ -8,18 +8,18 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::entry::Slot;
-use super::filter::Hashed;
+use super::filter::KeyHash;
 use super::table::{Table, TableWriter};
 use super::{Index, IndexError};
 use crate::files::OpenFor;
 
-/// See the module. The manifest has summaries in place of tables.
+/// A run. In the manifest, `T` is the summary of a table.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Run<T = Arc<Table>> {
     pub(super) tables: Vec<T>,
-    /// Keys below this one were merged into another run, and do not count here.
+    /// Keys below this one have been merged into another run, and are ignored here.
     pub(super) from: Vec<u8>,
-    /// So many of the next runs are being merged into this one.
+    /// The number of following runs that are being merged into this one.
     pub(super) inputs: usize,
 }
 
@@ -45,7 +45,7 @@ impl Run {
         &self.tables[self.tables.partition_point(|table| *table.summary.last < *key)..]
     }
 
-    pub(super) fn get(&self, key: &[u8], hashed: Hashed) -> Result<Option<Bytes>, IndexError> {
+    pub(super) fn get(&self, key: &[u8], hashed: KeyHash) -> Result<Option<Bytes>, IndexError> {
         match self.tables_from(key).first() {
             Some(table) if *table.summary.first <= *key && *self.from <= *key => table.get(key, hashed),
             Some(_) | None => Ok(None),
@@ -61,13 +61,13 @@ impl Run {
     }
 }
 
-/// Writes tables of keys in rising order. They are removed when it is dropped, unless they were kept.
+/// Writes tables from keys in ascending order. Dropping it removes them, unless [`Self::keep`] was called.
 pub(super) struct RunWriter<'a> {
     index: &'a Index,
     unfinished: Option<TableWriter>,
     tables: Vec<Arc<Table>>,
-    /// The numbers of the files that it made.
-    made: Vec<u64>,
+    /// The numbers of the files that it has created.
+    created: Vec<u64>,
 }
 
 impl<'a> RunWriter<'a> {
@@ -76,12 +76,12 @@ impl<'a> RunWriter<'a> {
             index,
             unfinished: None,
             tables: Vec::new(),
-            made: Vec::new(),
+            created: Vec::new(),
         }
     }
 
-    pub(super) fn files_made(&self) -> u64 {
-        self.made.len() as u64
+    pub(super) fn files_created(&self) -> u64 {
+        self.created.len() as u64
     }
 
     pub(super) fn add(&mut self, key: &[u8], slot: Slot<'_>) -> io::Result<()> {
@@ -96,7 +96,7 @@ impl<'a> RunWriter<'a> {
         Ok(())
     }
 
-    /// Takes a table of another run as it is.
+    /// Adds a table of another run without rewriting it.
     pub(super) fn add_table(&mut self, table: Arc<Table>) -> io::Result<()> {
         self.finish_table()?;
         self.tables.push(table);
@@ -107,37 +107,34 @@ impl<'a> RunWriter<'a> {
         let Some(table) = self.unfinished.take() else {
             return Ok(());
         };
-        let (folder, number) = (
-            &self.index.folder,
-            self.index.next_table.fetch_add(1, Ordering::Relaxed),
-        );
+        let (dir, number) = (&self.index.dir, self.index.next_table.fetch_add(1, Ordering::Relaxed));
         let (summary, data) = table.finish(number);
-        let file = folder.files.open(&folder.table(number), OpenFor::Create)?;
-        self.made.push(number);
+        let file = dir.files.open(&dir.table(number), OpenFor::Create)?;
+        self.created.push(number);
         file.write_at(0, &data)?;
         file.sync_data()?;
-        self.tables.push(Table::open(folder, summary)?);
+        self.tables.push(Table::open(dir, summary)?);
         Ok(())
     }
 
-    /// All tables; they are on disk.
+    /// Makes all tables durable, and returns them.
     pub(super) fn finish(&mut self) -> io::Result<Vec<Arc<Table>>> {
         self.finish_table()?;
-        self.index.folder.files.sync_folder(&self.index.folder.path)?;
+        self.index.dir.files.sync_dir(&self.index.dir.path)?;
         Ok(std::mem::take(&mut self.tables))
     }
 
-    /// The manifest names them.
+    /// Keeps the files. Call this once the manifest lists them.
     pub(super) fn keep(mut self) {
-        self.made.clear();
+        self.created.clear();
     }
 }
 
 impl Drop for RunWriter<'_> {
     fn drop(&mut self) {
-        for number in &self.made {
-            // What stays is removed by the next start.
-            let _ = self.index.folder.files.remove(&self.index.folder.table(*number));
+        for number in &self.created {
+            // If this fails, the next start removes the file.
+            let _ = self.index.dir.files.remove(&self.index.dir.table(*number));
         }
     }
 }

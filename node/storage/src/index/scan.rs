@@ -1,7 +1,8 @@
-//! Reading a range of keys.
+//! Range scans of the index.
 //!
-//! Removals stay in runs until a merge drops them. A caller that takes the first rows of a range and removes them, again and
-//! again, would pass over all earlier ones each time. So long stretches without an entry are remembered, and skipped.
+//! Removals stay in runs until a merge drops them. A caller that repeatedly reads and removes the first rows of a range
+//! would have to step over all earlier removals each time. Long ranges without an entry are therefore cached and
+//! skipped.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -10,20 +11,20 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 
-use super::cursor::{Merged, after};
+use super::cursor::{MergingCursor, after};
 use super::entry::Slot;
 use super::{Entry, Index, IndexError, Layers};
 
-/// So many removals in a row are passed one by one.
+/// The number of consecutive removals after which a scan uses the cache of gaps.
 const PASSED_MAX: usize = 16;
 const GAPS_MAX: usize = 1024;
 
-/// Stretches without an entry, which do not overlap: the first key of each, and the first one behind it.
+/// Disjoint key ranges without entries, as a map from inclusive start to exclusive end.
 #[derive(Default)]
 pub(super) struct Gaps(Mutex<BTreeMap<Vec<u8>, Vec<u8>>>);
 
 impl Gaps {
-    /// This key has an entry from now on.
+    /// Splits any gap that contains `key`, which now has an entry.
     pub(super) fn fill(&mut self, key: &[u8]) {
         if let Some((from, to)) = self.around(key) {
             let mut gaps = self.all();
@@ -41,7 +42,7 @@ impl Gaps {
         (*key < **to).then(|| (from.clone(), to.clone()))
     }
 
-    fn note(&self, mut from: Vec<u8>, mut to: Vec<u8>) {
+    fn insert_gap(&self, mut from: Vec<u8>, mut to: Vec<u8>) {
         let mut gaps = self.all();
         while let Some((begin, end)) = gaps.range::<Vec<u8>, _>(..=&to).next_back()
             && *end >= from
@@ -64,13 +65,13 @@ impl Gaps {
 
 impl Index {
     /// The first `limit` entries with `from <= key < to`.
-    pub fn range(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<(Bytes, Entry)>, IndexError> {
+    pub(crate) fn range(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<(Bytes, Entry)>, IndexError> {
         let layers = self.layers();
         let mut cursor = layers.seek(from)?;
-        // All rows lie in one piece of memory: one for each would cost more than finding them.
+        // All rows share one buffer, because an allocation per row would cost more than the scan.
         let (mut bytes, mut bounds, mut passed) = (Vec::new(), Vec::new(), 0);
         let mut stale = 0;
-        while let Some((key, slot)) = cursor.now().filter(|(key, _)| *key < to && bounds.len() < limit) {
+        while let Some((key, slot)) = cursor.current().filter(|(key, _)| *key < to && bounds.len() < limit) {
             if slot.is_live() {
                 let begin = bytes.len();
                 bytes.extend_from_slice(key);
@@ -96,14 +97,14 @@ impl Index {
 }
 
 impl Layers {
-    fn seek(&self, from: &[u8]) -> Result<Merged<'_>, IndexError> {
-        Merged::new(Some(&self.memtable), &self.runs, from)
+    fn seek(&self, from: &[u8]) -> Result<MergingCursor<'_>, IndexError> {
+        MergingCursor::new(Some(&self.memtable), &self.runs, from)
     }
 
     /// Moves the cursor from the removal of `first` to the next entry, or to `to`.
-    fn skip_gap<'a>(&'a self, first: Vec<u8>, cursor: &mut Merged<'a>, to: &[u8]) -> Result<(), IndexError> {
+    fn skip_gap<'a>(&'a self, first: Vec<u8>, cursor: &mut MergingCursor<'a>, to: &[u8]) -> Result<(), IndexError> {
         let mut end = Vec::new();
-        while let Some((key, _)) = cursor.now().filter(|(key, slot)| *key < to && !slot.is_live()) {
+        while let Some((key, _)) = cursor.current().filter(|(key, slot)| *key < to && !slot.is_live()) {
             if let Some((_, known)) = self.gaps.around(key) {
                 end = known;
                 *cursor = self.seek(&end)?;
@@ -112,7 +113,7 @@ impl Layers {
                 cursor.advance()?;
             }
         }
-        self.gaps.note(first, end);
+        self.gaps.insert_gap(first, end);
         Ok(())
     }
 }

@@ -1,8 +1,8 @@
-//! A table: a file of sorted slots that is written once.
+//! Tables: immutable files of sorted slots.
 //!
-//! It is a tree of [`Page`]s. A branch has the last key of each child, and a [`Link`] to it; behind a link to a leaf stands the
-//! filter of its keys. Links have checksums, and the link to the root is in the manifest. So a page that is read is the one
-//! that was written there. Each page is compressed by itself.
+//! A table is a tree of [`Page`]s, each compressed separately. A branch holds the last key of each child and a [`Link`]
+//! to it, and a link to a leaf is followed by the leaf's Bloom filter. Links contain checksums, and the link to the
+//! root is in the manifest, so both corrupt and misplaced pages are detected.
 
 use std::cell::RefCell;
 use std::io;
@@ -17,33 +17,34 @@ use zstd::zstd_safe::get_frame_content_size;
 use super::IndexError;
 use super::cache::Cache;
 use super::entry::Slot;
-use super::filter::{Hashed, filter};
+use super::filter::{KeyHash, filter};
 use super::page::{Page, PageWriter};
 use crate::files::{FileHandle, Files, OpenFor};
 
 const LINK_BYTES: usize = 12;
-/// Below zero zstd only looks for what repeats, as the names of headers do. Such a page is unpacked about as fast as it is read.
+/// At negative levels, zstd only removes repetitions, such as header names. Decompressing such a page is about as fast
+/// as reading it.
 const COMPRESSION_LEVEL: i32 = -1;
 
 thread_local! {
-    /// Making one takes longer than unpacking a page.
+    /// Creating a decompressor takes longer than decompressing a page.
     static DECOMPRESSOR: RefCell<Decompressor<'static>> = RefCell::default();
 }
 
-/// What all tables of an index share.
-pub(super) struct Folder {
+/// The directory and the page cache that all tables of an index share.
+pub(super) struct TableDir {
     pub(super) files: Arc<dyn Files>,
     pub(super) path: PathBuf,
     pub(super) cache: Cache,
 }
 
-impl Folder {
+impl TableDir {
     pub(super) fn table(&self, number: u64) -> PathBuf {
         self.path.join(format!("{number:08}.table"))
     }
 }
 
-/// Where a page is.
+/// The location and checksum of a page.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 struct Link {
     offset: u32,
@@ -64,43 +65,44 @@ impl Link {
     }
 }
 
-/// What the manifest says of a table.
+/// The description of a table in the manifest.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct Summary {
     pub(super) number: u64,
     pub(super) first: Vec<u8>,
     pub(super) last: Vec<u8>,
     pub(super) slots: u64,
-    /// Slots that a merge of everything would drop because of this table: its removals, and those that it hides.
+    /// The number of slots that a full merge would drop because of this table: its removals, and the slots that it
+    /// hides.
     pub(super) garbage: u64,
     root: Link,
-    /// Branches on the way to a leaf.
+    /// The number of branches between the root and a leaf, including the root.
     pub(super) depth: usize,
 }
 
-/// See the module.
+/// An open table.
 pub(super) struct Table {
     pub(super) summary: Summary,
     pub(super) root: Page,
     file: Arc<dyn FileHandle>,
-    folder: Arc<Folder>,
+    dir: Arc<TableDir>,
 }
 
-/// Whether a page is likely to be wanted again.
+/// Whether a page is likely to be read again, and should therefore be cached.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Wanted {
+pub(super) enum ReadHint {
     Again,
     Once,
 }
 
 impl Table {
-    pub(super) fn open(folder: &Arc<Folder>, summary: Summary) -> io::Result<Arc<Self>> {
-        let file = folder.files.open(&folder.table(summary.number), OpenFor::Read)?;
+    pub(super) fn open(dir: &Arc<TableDir>, summary: Summary) -> io::Result<Arc<Self>> {
+        let file = dir.files.open(&dir.table(summary.number), OpenFor::Read)?;
         Ok(Arc::new(Self {
             root: read(file.as_ref(), summary.root)?,
             summary,
             file,
-            folder: folder.clone(),
+            dir: dir.clone(),
         }))
     }
 
@@ -108,8 +110,8 @@ impl Table {
         u64::from(self.summary.root.offset) + u64::from(self.summary.root.bytes)
     }
 
-    /// The slot of a key that is not above the last one.
-    pub(super) fn get(&self, key: &[u8], hashed: Hashed) -> Result<Option<Bytes>, IndexError> {
+    /// Looks up a key, which must not exceed the table's last key.
+    pub(super) fn get(&self, key: &[u8], hashed: KeyHash) -> Result<Option<Bytes>, IndexError> {
         let mut below = None;
         for depth in (0..self.summary.depth).rev() {
             let branch = below.as_ref().unwrap_or(&self.root);
@@ -117,7 +119,7 @@ impl Table {
             if depth == 0 && !hashed.may_be_in(&link[LINK_BYTES..]) {
                 return Ok(None);
             }
-            below = Some(self.child(link, Wanted::Again)?);
+            below = Some(self.child(link, ReadHint::Again)?);
         }
         let leaf = below.as_ref().unwrap_or(&self.root);
         let number = leaf.seek(key);
@@ -125,21 +127,22 @@ impl Table {
         Ok((key.strip_prefix(prefix) == Some(rest)).then(|| leaf.0.slice_ref(leaf.value(number))))
     }
 
-    /// The page that a value of a branch leads to. A table that cannot be read is removed, so that the next start misses it.
-    pub(super) fn child(&self, link: &[u8], wanted: Wanted) -> Result<Page, IndexError> {
+    /// Loads the page that a branch links to. An unreadable table is removed, so that the next start rebuilds the
+    /// index.
+    pub(super) fn child(&self, link: &[u8], hint: ReadHint) -> Result<Page, IndexError> {
         let link = Link::decode(link);
         let id = (self.summary.number, link.sum, link.offset);
-        if let Some(page) = self.folder.cache.get(id) {
+        if let Some(page) = self.dir.cache.get(id) {
             return Ok(page);
         }
         let page = read(self.file.as_ref(), link).map_err(|error| {
-            let path = self.folder.table(self.summary.number);
-            let _ = self.folder.files.remove(&path);
+            let path = self.dir.table(self.summary.number);
+            let _ = self.dir.files.remove(&path);
             let path = path.display();
             IndexError::new(format!("{path}: {error}; the next start rebuilds it from the log"))
         })?;
-        if wanted == Wanted::Again {
-            self.folder.cache.keep(id, page.clone());
+        if hint == ReadHint::Again {
+            self.dir.cache.keep(id, page.clone());
         }
         Ok(page)
     }
@@ -156,7 +159,7 @@ fn read(file: &dyn FileHandle, link: Link) -> io::Result<Page> {
     Ok(Page(page.into()))
 }
 
-/// Makes the bytes of a table from keys in rising order.
+/// Encodes a table from keys in ascending order.
 pub(super) struct TableWriter {
     page_bytes: usize,
     summary: Summary,
@@ -172,7 +175,7 @@ impl TableWriter {
             page_bytes,
             summary: Summary::default(),
             data: Vec::new(),
-            compressor: Compressor::new(COMPRESSION_LEVEL).expect("zstd has this level"),
+            compressor: Compressor::new(COMPRESSION_LEVEL).expect("zstd supports this level"),
             pages: Vec::new(),
         }
     }
@@ -200,7 +203,7 @@ impl TableWriter {
         }
     }
 
-    /// Finishes a page, and tells its parent.
+    /// Finishes a page, and adds a link to it to its parent.
     fn link_page(&mut self, level: usize) {
         let filter = (level == 0).then(|| filter(self.pages[level].keys()));
         let (last, link) = self.finish_page(level);
@@ -212,7 +215,7 @@ impl TableWriter {
         let last = page.keys().next_back().unwrap_or_default().to_vec();
         let packed = self.compressor.compress(&page.finish());
         self.data.extend(packed.expect("any bytes can be compressed"));
-        let short = |bytes| u32::try_from(bytes).expect("a table has some megabytes");
+        let short = |bytes| u32::try_from(bytes).expect("a table is only a few megabytes long");
         let link = Link {
             offset: short(offset),
             bytes: short(self.data.len() - offset),
@@ -221,7 +224,7 @@ impl TableWriter {
         (last, link)
     }
 
-    /// The table, which has a slot, under this number.
+    /// Finishes the table, which must not be empty, and assigns it `number`.
     pub(super) fn finish(mut self, number: u64) -> (Summary, Vec<u8>) {
         let mut depth = 0;
         while depth + 1 < self.pages.len() {

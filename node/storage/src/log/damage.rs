@@ -1,7 +1,8 @@
 //! Reading past groups that were durable and no longer match their checksums.
 //!
-//! A later group header, or the next segment, proves that a group was durable: that distinguishes corruption from the torn write
-//! of a power cut. Group headers are found by search. Their checksums are salted, so no body can imitate one.
+//! A later group header, or the next segment, proves that a group was durable: that distinguishes corruption from the
+//! torn write of a power cut. Group headers are found by search. Their checksums are salted, so no body can imitate
+//! one.
 
 use std::io;
 
@@ -47,8 +48,8 @@ impl Content {
 }
 
 impl Segment {
-    /// Examines the unreadable group at `offset`, which should start with position `first`. Returns `None` if nothing proves
-    /// that a group was durable there. `successor` is the header of the next segment.
+    /// Examines the unreadable group at `offset`, which should start with position `first`. Returns `None` if nothing
+    /// proves that a group was durable there. `successor` is the header of the next segment.
     pub(super) fn damage_at(
         &self,
         offset: u64,

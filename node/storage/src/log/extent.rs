@@ -1,8 +1,9 @@
 //! The file `segments`: a durable record of which segments the log must have, and how long the newest one is.
 //!
-//! The log alone cannot reveal the loss of its oldest or newest segment, or of its tail: what remains looks like a log that was
-//! cleaned, or cut off by a crash. This record is synced before a segment is removed or shortened, and before a commit in newly
-//! reserved space is acknowledged. It also follows the newest durable position without a sync, which can only make it lag.
+//! The log alone cannot reveal the loss of its oldest or newest segment, or of its tail: what remains looks like a log
+//! that was cleaned, or cut off by a crash. This record is synced before a segment is removed or shortened, and before
+//! a commit in newly reserved space is acknowledged. It also follows the newest durable position without a sync, which
+//! can only make it lag.
 //!
 //! The record fits into one sector and is overwritten in place while the store runs, so that needs no free space.
 //! Versions that do not maintain it still count their starts in the log, which shows that the record is out of date.
@@ -13,7 +14,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::format::{decode_note, encode_note};
+use super::format::{decode_small_file, encode_small_file};
 use super::recovery::Recovered;
 use crate::files::{FileHandle, Files, OpenFor, read_file, replace_file};
 use crate::sync::{Mutex, PoisonError};
@@ -48,13 +49,13 @@ pub(crate) struct ExtentFile {
 }
 
 impl Extent {
-    /// The record of the row store in `folder`, unless it is missing or corrupt.
-    pub fn read(files: &dyn Files, folder: &Path) -> io::Result<Option<Self>> {
-        let data = read_file(files, &path(folder))?.filter(|data| !data.is_empty());
+    /// The record of the row store in `dir`, unless it is missing or corrupt.
+    pub(crate) fn read(files: &dyn Files, dir: &Path) -> io::Result<Option<Self>> {
+        let data = read_file(files, &path(dir))?.filter(|data| !data.is_empty());
         let Some(data) = data else { return Ok(None) };
-        let extent = decode_note(EXTENT_FORMAT, &data);
+        let extent = decode_small_file(EXTENT_FORMAT, &data);
         if extent.is_none() {
-            tracing::warn!(file = %path(folder).display(), "the list of log segments is corrupt and will be rebuilt");
+            tracing::warn!(file = %path(dir).display(), "the list of log segments is corrupt and will be rebuilt");
         }
         Ok(extent)
     }
@@ -95,32 +96,32 @@ impl Extent {
 }
 
 impl ExtentFile {
-    /// Replaces the file of the row store in `folder`, because a sync of the old one may have failed. The new file durably holds
-    /// `extent`, or is empty if no segment is known to be durable.
-    pub fn open(files: &dyn Files, folder: &Path, extent: Extent) -> io::Result<Self> {
-        let record = (extent.newest > 0).then(|| encode_note(EXTENT_FORMAT, &extent));
-        replace_file(files, &path(folder), &record.unwrap_or_default())?;
-        let file = files.open(&path(folder), OpenFor::Write)?;
+    /// Replaces the file of the row store in `dir`, because a sync of the old one may have failed. The new file durably
+    /// holds `extent`, or is empty if no segment is known to be durable.
+    pub(crate) fn open(files: &dyn Files, dir: &Path, extent: Extent) -> io::Result<Self> {
+        let record = (extent.newest > 0).then(|| encode_small_file(EXTENT_FORMAT, &extent));
+        replace_file(files, &path(dir), &record.unwrap_or_default())?;
+        let file = files.open(&path(dir), OpenFor::Write)?;
         let recorded = Mutex::new(extent);
         Ok(ExtentFile { file, recorded })
     }
 
     /// Changes the record, and returns when the change is durable.
-    pub fn record(&self, change: impl FnOnce(&mut Extent)) -> io::Result<()> {
+    pub(crate) fn record(&self, change: impl FnOnce(&mut Extent)) -> io::Result<()> {
         self.write(change)?;
         self.file.sync_data()
     }
 
     /// Changes the record without waiting for the disk.
-    pub fn write(&self, change: impl FnOnce(&mut Extent)) -> io::Result<()> {
+    pub(crate) fn write(&self, change: impl FnOnce(&mut Extent)) -> io::Result<()> {
         let mut recorded = self.recorded.lock().unwrap_or_else(PoisonError::into_inner);
         change(&mut recorded);
-        self.file.write_at(0, &encode_note(EXTENT_FORMAT, &*recorded))
+        self.file.write_at(0, &encode_small_file(EXTENT_FORMAT, &*recorded))
     }
 }
 
-fn path(folder: &Path) -> PathBuf {
-    folder.join(EXTENT_FILE)
+fn path(dir: &Path) -> PathBuf {
+    dir.join(EXTENT_FILE)
 }
 
 fn missing(from: u64, to: u64) -> String {

@@ -1,12 +1,12 @@
-//! How the commit log looks on disk.
+//! The on-disk format of the commit log.
 //!
-//! A segment is a header and then groups. A *group* is what one append writes and one `fdatasync` makes durable: a
-//! header and a payload of batches, each a list of rows. Because the next group is written only after that, a whole
-//! group proves that all before it were durable; at most the last one of the log can be torn. A seal behind the last
-//! one gives that proof too when there is nothing more to write.
+//! A segment is a header followed by groups. A *group* is the unit of one append and one `fdatasync`: a header, and a
+//! payload of batches, each a list of rows. A group is written only after its predecessor is synced, so an intact group
+//! proves that all earlier ones were durable, and only the last group of the log can be torn. When the log is idle, a
+//! *seal* after the last group provides the same proof.
 //!
-//! Every segment draws a salt that enters the checksum of its group headers. Bodies are chosen by strangers; without
-//! the salt one of them could contain what looks like a group, and a torn tail would be taken for damage.
+//! Each segment has a random salt, which is part of the checksum of its group headers. Clients choose the bodies, so
+//! without the salt a body could imitate a group, and a torn tail would be mistaken for corruption.
 //!
 //! All numbers are little-endian.
 
@@ -17,18 +17,18 @@ use serde::de::DeserializeOwned;
 
 use crate::rows::{Batch, Change};
 
-/// The segment format that this program writes, and the newest that it reads.
+/// The segment format that this version writes, and the newest that it reads.
 pub(crate) const SEGMENT_FORMAT: u32 = 1;
 pub(crate) const SEGMENT_HEADER_BYTES: usize = 64;
 pub const GROUP_HEADER_BYTES: usize = 36;
-/// A row record without key and value.
+/// The size of a row record, excluding its key and value.
 pub(super) const ROW_HEADER_BYTES: usize = 12;
 /// The prefix of the key of a [parity record](super::parity). No row has such a key.
 pub(super) const PARITY_PREFIX: &[u8] = b"\xff\xffP";
 
 const SEGMENT_MAGIC: [u8; 8] = *b"trellisL";
 pub(crate) const GROUP_MAGIC: [u8; 4] = *b"TGrp";
-/// The value length of a row that says "removed".
+/// The value length that marks a removal.
 const REMOVED: u32 = u32::MAX;
 
 /// The first bytes of a segment.
@@ -36,20 +36,20 @@ const REMOVED: u32 = u32::MAX;
 pub struct SegmentHeader {
     pub segment: u64,
     pub salt: [u8; 16],
-    /// Starts of the store when the segment was made.
+    /// The store's start count when the segment was created.
     pub starts: u64,
-    /// Position of the first batch that may be in it.
+    /// The position of the segment's first batch.
     pub first: u64,
     /// Bytes in use in the previous segment; zero if unknown.
     pub previous_bytes: u64,
 }
 
-/// Why the first bytes of a segment are no header.
+/// Why a segment header cannot be decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BadHeader {
-    /// Not what was written; normal only for a segment that was being made when the power went.
+    /// It is incomplete or corrupt. This is expected only if the power failed while the segment was being created.
     Torn,
-    /// A newer program wrote it.
+    /// A newer version wrote it, in this format.
     Newer(u32),
 }
 
@@ -70,7 +70,7 @@ impl SegmentHeader {
 
     pub fn decode(bytes: &[u8]) -> Result<Self, BadHeader> {
         let mut reader = Reader(bytes.get(..SEGMENT_HEADER_BYTES).ok_or(BadHeader::Torn)?);
-        // The format comes before the checksum: a newer program may sum differently.
+        // Check the format before the checksum, which a newer version may compute differently.
         let magic = reader.array().ok_or(BadHeader::Torn)?;
         let format = reader.u32().ok_or(BadHeader::Torn)?;
         if magic == SEGMENT_MAGIC && format > SEGMENT_FORMAT {
@@ -109,20 +109,20 @@ impl SegmentHeader {
 pub enum GroupKind {
     /// `batches` batches of rows, at consecutive positions.
     Rows {
-        /// How many.
+        /// The number of batches.
         batches: u32,
     },
-    /// The store was opened; takes one position and has no payload.
+    /// A start of the store. It occupies one position and has no payload.
     Start {
-        /// For which time.
+        /// The start count, including this start.
         starts: u32,
     },
-    /// Everything before is on disk. It takes no position, is not synced, and the next group is written over it; so
-    /// that the last commit, which no other follows, is not taken for a torn one when it rots.
+    /// Proof that all earlier groups are durable, so that corruption of the last commit is not mistaken for a torn
+    /// write. A seal occupies no position, is not synced, and is overwritten by the next group.
     Seal,
 }
 
-/// What precedes the payload of a group.
+/// The header that precedes the payload of a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GroupHeader {
     /// Position of its first batch.
@@ -130,7 +130,7 @@ pub struct GroupHeader {
     pub kind: GroupKind,
     pub payload_bytes: u32,
     pub payload_sum: u32,
-    /// The length of the [parity record](super::parity) that ends the payload; zero if there is none.
+    /// The length of the parity record that ends the payload; zero if there is none.
     pub parity_bytes: u32,
 }
 
@@ -158,7 +158,7 @@ impl GroupHeader {
         bytes
     }
 
-    /// The header, or nothing when these are not the bytes of one that belongs to the segment with this salt.
+    /// Decodes a header. Returns `None` unless it is intact and belongs to the segment with this salt.
     pub fn decode(bytes: &[u8], salt: &[u8; 16]) -> Option<Self> {
         let bytes = bytes.get(..GROUP_HEADER_BYTES)?;
         let sum = u32::from_le_bytes(bytes[32..].try_into().ok()?);
@@ -199,7 +199,7 @@ fn salted_sum(salt: &[u8; 16], bytes: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-/// Appends the batch to `out` and tells where in `out` each of its rows begins, and how many bytes it takes.
+/// Appends the batch to `out`. Returns the offset in `out` and the length of each row record.
 pub fn encode_batch(batch: &Batch, out: &mut Vec<u8>) -> Vec<(usize, u32)> {
     out.extend_from_slice(&length(batch.len()).to_le_bytes());
     batch.iter().map(|(key, change)| encode_row(key, change, out)).collect()
@@ -229,21 +229,21 @@ pub(super) fn encode_row(key: &[u8], change: &Change, out: &mut Vec<u8>) -> (usi
 }
 
 pub(super) fn length(bytes: usize) -> u32 {
-    u32::try_from(bytes).expect("batches over BATCH_MAX_BYTES are refused before they come here")
+    u32::try_from(bytes).expect("batches over BATCH_MAX_BYTES were already rejected")
 }
 
-/// One row as it lies in a payload.
+/// A decoded row of a payload.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RowRecord {
     pub key: Bytes,
     pub change: Change,
-    /// Where in the decoded bytes it begins.
+    /// The offset of the record in the decoded bytes.
     pub offset: usize,
     /// Bytes of the record.
     pub bytes: u32,
 }
 
-/// The row that begins at `offset`, or nothing when these bytes are not what was written.
+/// Decodes the row at `offset`. Returns `None` if it is corrupt.
 pub(crate) fn decode_row(data: &Bytes, offset: usize) -> Option<RowRecord> {
     let mut reader = Reader(data.get(offset..)?);
     let (sum, key_bytes, value_bytes) = (reader.u32()?, reader.u32()? as usize, reader.u32()?);
@@ -271,7 +271,8 @@ pub(crate) fn decode_row(data: &Bytes, offset: usize) -> Option<RowRecord> {
     })
 }
 
-/// Whether the lengths or the key in a corrupt record of `key` are intact. If neither is, more than a few bits were overwritten.
+/// Whether the lengths or the key in a corrupt record of `key` are intact. If neither is, more than a few bits were
+/// overwritten.
 pub(super) fn is_recognisable(record: &[u8], key: &[u8]) -> bool {
     let lengths = record.get(4..).and_then(|lengths| {
         let mut reader = Reader(lengths);
@@ -281,7 +282,7 @@ pub(super) fn is_recognisable(record: &[u8], key: &[u8]) -> bool {
     lengths == Some((key.len(), value_bytes)) || record.get(ROW_HEADER_BYTES..ROW_HEADER_BYTES + key.len()) == Some(key)
 }
 
-/// All rows of a payload with that many batches, or nothing when it is not what was written.
+/// Decodes all rows of a payload of `batches` batches. Returns `None` if it is corrupt.
 pub fn decode_payload(payload: &Bytes, batches: u32) -> Option<Vec<RowRecord>> {
     let mut rows = Vec::new();
     let mut offset = 0;
@@ -299,17 +300,17 @@ pub fn decode_payload(payload: &Bytes, batches: u32) -> Option<Vec<RowRecord>> {
     (offset == payload.len()).then_some(rows)
 }
 
-/// A small file beside the log: a checksum, the number of its format, and what it says.
-pub(crate) fn encode_note(format: u8, note: &impl Serialize) -> Vec<u8> {
+/// Encodes a small metadata file as a checksum, a format number and the content.
+pub(crate) fn encode_small_file(format: u8, note: &impl Serialize) -> Vec<u8> {
     let data = postcard::to_extend(note, vec![format]).expect("writing to a vector cannot fail");
     [crc32fast::hash(&data).to_le_bytes().as_slice(), &data].concat()
 }
 
-/// What such a file says; nothing when it is not what was written, or of another format.
-pub(crate) fn decode_note<T: DeserializeOwned>(format: u8, data: &[u8]) -> Option<T> {
+/// Decodes a small metadata file. Returns `None` if it is corrupt or has another format.
+pub(crate) fn decode_small_file<T: DeserializeOwned>(format: u8, data: &[u8]) -> Option<T> {
     let (sum, data) = data.split_first_chunk()?;
-    let is_right = u32::from_le_bytes(*sum) == crc32fast::hash(data);
-    postcard::from_bytes(data.strip_prefix(&[format]).filter(|_| is_right)?).ok()
+    let is_valid = u32::from_le_bytes(*sum) == crc32fast::hash(data);
+    postcard::from_bytes(data.strip_prefix(&[format]).filter(|_| is_valid)?).ok()
 }
 
 struct Reader<'a>(&'a [u8]);
@@ -336,7 +337,7 @@ mod tests {
     use proptest::prelude::{any, prop_assert_eq, proptest};
 
     use trellis_env::choices::Choices;
-    use trellis_strategies::made;
+    use trellis_strategies::from_choices;
 
     const SALT: [u8; 16] = [7; 16];
 
@@ -349,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_on_disk_are_golden() {
+    fn encoding_matches_golden_bytes() {
         let header = SegmentHeader {
             segment: 3,
             salt: SALT,
@@ -411,8 +412,8 @@ mod tests {
 
     proptest! {
         #[test]
-        fn rows_are_read_as_they_were_written(
-            batches in made(|choices| [batch(choices), batch(choices)]),
+        fn rows_round_trip(
+            batches in from_choices(|choices| [batch(choices), batch(choices)]),
             cut in any::<usize>(),
         ) {
             let mut payload = Vec::new();
@@ -427,9 +428,9 @@ mod tests {
         }
 
         #[test]
-        fn headers_are_read_as_they_were_written(
+        fn headers_round_trip(
             (segment, salt, starts, first, previous_bytes) in any::<(u64, [u8; 16], u64, u64, u64)>(),
-            group in made(group),
+            group in from_choices(group),
             cut in any::<usize>(),
         ) {
             let header = SegmentHeader { segment, salt, starts, first, previous_bytes };
@@ -445,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn every_flipped_bit_is_noticed() {
+    fn every_flipped_bit_is_detected() {
         let mut out = Vec::new();
         encode_batch(&sample(), &mut out);
         let header = SegmentHeader {
@@ -469,7 +470,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_segment_is_told_from_a_torn_one() {
+    fn newer_segment_is_distinguished_from_torn_one() {
         let mut header = SegmentHeader {
             segment: 3,
             salt: SALT,

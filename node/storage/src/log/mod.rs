@@ -1,9 +1,8 @@
-//! The commit log: the durable truth of the row store.
+//! The commit log, which is the authoritative copy of all rows.
 //!
-//! It is a chain of segments, `00000001.log` and so on. Writers append groups to the last one; rows are read from any.
-//! Segments leave the chain only at its old end, one by one, after every row in them that still counts was appended
-//! again (see the cleaner). What remains is therefore always enough to rebuild everything. The [`extent`] records which
-//! segments that must be.
+//! The log is a chain of segments: `00000001.log` and so on. Groups are appended to the last segment, and rows are read
+//! from any. Only the oldest segment is ever removed, after the cleaner has appended its live rows again, so the
+//! remaining segments always suffice to rebuild the store. The `extent` module records which segments must exist.
 
 mod damage;
 pub(crate) mod extent;
@@ -28,7 +27,7 @@ use extent::ExtentFile;
 use format::{GROUP_HEADER_BYTES, GroupHeader, RowRecord, SEGMENT_HEADER_BYTES, SegmentHeader};
 pub(crate) use tail::{Tail, reserve_step};
 
-/// Where a row lies in the log.
+/// The location of a row record in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct LogPosition {
     pub segment: u64,
@@ -37,9 +36,9 @@ pub(crate) struct LogPosition {
     pub bytes: u32,
 }
 
-/// A row that was appended, and where it lies; nothing when it was removed.
+/// An appended change: the row's key, and its location and value unless it was removed.
 #[derive(Debug, Clone)]
-pub(crate) struct Placed {
+pub(crate) struct AppendedRow {
     pub key: Bytes,
     pub row: Option<(LogPosition, Bytes)>,
 }
@@ -55,8 +54,8 @@ pub(crate) struct Segment {
 }
 
 impl LogPosition {
-    /// Where the record at `offset` of a payload that begins at `start` lies.
-    pub fn new(segment: u64, start: u64, offset: usize, bytes: u32) -> io::Result<Self> {
+    /// The location of the record at `offset` in a payload that starts at `start`.
+    pub(crate) fn new(segment: u64, start: u64, offset: usize, bytes: u32) -> io::Result<Self> {
         let offset = u32::try_from(start + offset as u64).map_err(io::Error::other)?;
         Ok(Self { segment, offset, bytes })
     }
@@ -69,11 +68,11 @@ impl Segment {
     }
 
     /// Bytes of row records that the index points to.
-    pub fn live(&self) -> u64 {
+    pub(crate) fn live(&self) -> u64 {
         self.live.load(Ordering::Relaxed)
     }
 
-    /// The group at `offset`, if it is whole.
+    /// The group at `offset`, if it is intact.
     pub(crate) fn group(&self, offset: u64) -> io::Result<Option<(GroupHeader, Bytes)>> {
         let head = self.file.read_at(offset, GROUP_HEADER_BYTES)?;
         let Some(header) = GroupHeader::decode(&head, &self.header.salt) else {
@@ -81,12 +80,12 @@ impl Segment {
         };
         let payload_bytes = header.payload_bytes as usize;
         let payload = self.file.read_at(offset + GROUP_HEADER_BYTES as u64, payload_bytes)?;
-        let whole = payload.len() == payload_bytes && crc32fast::hash(&payload) == header.payload_sum;
-        Ok(whole.then(|| (header, Bytes::from(payload))))
+        let is_intact = payload.len() == payload_bytes && crc32fast::hash(&payload) == header.payload_sum;
+        Ok(is_intact.then(|| (header, Bytes::from(payload))))
     }
 
     /// The value of `key`, whose record is at `place`.
-    pub fn read(&self, place: LogPosition, key: &[u8]) -> io::Result<LogRead> {
+    pub(crate) fn read(&self, place: LogPosition, key: &[u8]) -> io::Result<LogRead> {
         let corrupt = |why: &str| LogRead::Corrupt(format!("{:08}.log, byte {}: {why}", place.segment, place.offset));
         let record = match self.file.read_at(u64::from(place.offset), place.bytes as usize) {
             Ok(record) => Bytes::from(record),
@@ -110,19 +109,20 @@ impl Segment {
 /// The chain of segments, for readers.
 pub(crate) struct Log {
     pub files: Arc<dyn Files>,
-    pub folder: PathBuf,
+    pub dir: PathBuf,
     segments: RwLock<BTreeMap<u64, Arc<Segment>>>,
     extent: ExtentFile,
     /// The last segment whose file this process created, whether or not it joined the chain.
     newest_created: AtomicU64,
 }
 
-/// Why a group was not appended. Nobody was told of it.
+/// Why a group was not appended. It has not been acknowledged.
 #[derive(Debug)]
 pub(crate) enum AppendError {
-    /// The disk is full or read-only, or no file descriptor is free. Nothing was synced; the group can be appended again.
+    /// The disk is full or read-only, or no file descriptor is free. Nothing was synced; the group can be appended
+    /// again.
     Temporary(io::Error),
-    /// What is on disk now is unknown.
+    /// The state of the disk is now unknown.
     Failed(io::Error),
 }
 
@@ -164,25 +164,25 @@ pub(crate) fn is_bad_sector(error: &io::Error) -> bool {
     )
 }
 
-pub(crate) fn segment_path(folder: &Path, segment: u64) -> PathBuf {
-    folder.join(format!("{segment:08}.log"))
+pub(crate) fn segment_path(dir: &Path, segment: u64) -> PathBuf {
+    dir.join(format!("{segment:08}.log"))
 }
 
-/// The number of the segment with this name, if it is one's.
+/// Parses the number from the file name of a segment.
 pub(crate) fn segment_number(name: &str) -> Option<u64> {
     name.strip_suffix(".log")?.parse().ok()
 }
 
 impl Log {
-    pub fn new(
+    pub(crate) fn new(
         files: Arc<dyn Files>,
-        folder: PathBuf,
+        dir: PathBuf,
         segments: BTreeMap<u64, Arc<Segment>>,
         extent: ExtentFile,
     ) -> Self {
         Self {
             files,
-            folder,
+            dir,
             segments: RwLock::new(segments),
             extent,
             newest_created: AtomicU64::new(0),
@@ -190,7 +190,7 @@ impl Log {
     }
 
     /// The value of `key`, whose record is at `place`.
-    pub fn read(&self, place: LogPosition, key: &[u8]) -> io::Result<LogRead> {
+    pub(crate) fn read(&self, place: LogPosition, key: &[u8]) -> io::Result<LogRead> {
         let segment = self.segment(place.segment);
         segment.map_or(Ok(LogRead::Moved), |segment| segment.read(place, key))
     }
@@ -203,7 +203,7 @@ impl Log {
             .cloned()
     }
 
-    /// The whole chain, oldest first.
+    /// All segments, oldest first.
     pub(crate) fn segments(&self) -> Vec<Arc<Segment>> {
         self.segments
             .read()
@@ -213,43 +213,42 @@ impl Log {
             .collect()
     }
 
-    /// Was the segment that is written to removed by somebody else?
+    /// Whether the last segment was removed externally.
     pub(crate) fn is_removed(&self) -> bool {
         let last = || {
             let segments = self.segments.read().unwrap_or_else(PoisonError::into_inner);
             segments.last_key_value().map(|(segment, _)| *segment)
         };
         let written = last();
-        // Where it cannot be looked, nothing is known to be gone.
-        let is_gone =
-            written.is_some_and(|last| matches!(self.files.size(&segment_path(&self.folder, last)), Ok(None)));
-        // One that was the last when the look began may have been cleaned since.
+        // A failed check does not prove that the file is missing.
+        let is_gone = written.is_some_and(|last| matches!(self.files.size(&segment_path(&self.dir, last)), Ok(None)));
+        // The cleaner may have removed the segment if a new one was started in the meantime.
         is_gone && last() == written
     }
 
     /// Counts a record that the index points to from now on.
-    pub fn gained(&self, place: LogPosition) {
+    pub(crate) fn add_live(&self, place: LogPosition) {
         if let Some(segment) = self.segment(place.segment) {
             segment.live.fetch_add(u64::from(place.bytes), Ordering::Relaxed);
         }
     }
 
     /// Counts a record that the index does not point to any more.
-    pub fn lost(&self, place: LogPosition) {
+    pub(crate) fn lost(&self, place: LogPosition) {
         if let Some(segment) = self.segment(place.segment) {
             segment.live.fetch_sub(u64::from(place.bytes), Ordering::Relaxed);
         }
     }
 
-    /// Removes the oldest segment. It is gone from the disk before the next one may go: a chain with a hole would be
-    /// taken for a damaged one, and an old row could outlive its removal. It can be repeated after a temporary fault.
+    /// Durably removes the oldest segment. This must finish before the next one is removed: a gap in the chain would be
+    /// reported as damage, and a row could outlive its removal. It can be retried after a temporary fault.
     pub(crate) fn remove_oldest(&self, segment: u64) -> io::Result<()> {
         self.extent.record(|extent| extent.oldest = segment + 1)?;
-        match self.files.remove(&segment_path(&self.folder, segment)) {
+        match self.files.remove(&segment_path(&self.dir, segment)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             removed => removed?,
         }
-        self.files.sync_folder(&self.folder)?;
+        self.files.sync_dir(&self.dir)?;
         self.segments
             .write()
             .unwrap_or_else(PoisonError::into_inner)
@@ -259,30 +258,30 @@ impl Log {
 
     /// Syncs the log's directory. Only a failure to open the directory is temporary.
     fn sync_new_name(&self) -> Result<(), AppendError> {
-        let synced = self.files.sync_folder(&self.folder);
+        let synced = self.files.sync_dir(&self.dir);
         synced.map_err(|error| match StorageFault::temporary(&error) {
             Some(_) => AppendError::Temporary(error),
             None => AppendError::Failed(error),
         })
     }
 
-    /// Makes a segment with room for `reserve` bytes and adds it to the chain. It is on disk, empty, when this returns.
+    /// Durably creates an empty segment with `reserve` bytes preallocated, and adds it to the chain.
     fn add_segment(&self, header: SegmentHeader, reserve: u64) -> Result<Arc<Segment>, AppendError> {
-        let path = segment_path(&self.folder, header.segment);
+        let path = segment_path(&self.dir, header.segment);
         // An earlier attempt cannot remove its file if the file system has become read-only.
         if self.newest_created.load(Ordering::Relaxed) == header.segment && self.files.size(&path)?.is_some() {
             self.files.remove(&path)?;
         }
         let file = self.files.open(&path, OpenFor::Create)?;
         self.newest_created.store(header.segment, Ordering::Relaxed);
-        let made = file
+        let created = file
             .write_at(0, &header.encode())
             .and_then(|()| file.reserve(reserve))
             .and_then(|()| file.sync_data())
             .map_err(AppendError::from)
             .and_then(|()| self.sync_new_name());
-        if let Err(error) = made {
-            // The next attempt is a new file. If this one cannot be removed, that is the greater trouble.
+        if let Err(error) = created {
+            // The next attempt needs a new file, so a failure to remove this one takes precedence.
             return Err(match (self.files.remove(&path), error) {
                 (Err(cause), AppendError::Temporary(_)) => cause.into(),
                 (_, error) => error,

@@ -1,11 +1,12 @@
 //! The parity record, which confines corruption in a group to the values that it hit.
 //!
-//! The checksum of a record covers its key and its value together, so a record that fails it has no trustworthy key. The last
-//! record of a group therefore lists where every other record is, and holds the XOR of their *protected* parts: all of a small
-//! record, and the header and key of a large one. One protected part in a group can be rebuilt from the others. Any number of
-//! large values can be corrupt, and their keys are still known.
+//! The checksum of a record covers its key and its value together, so a record that fails it has no trustworthy key.
+//! The last record of a group therefore lists where every other record is, and holds the XOR of their *protected*
+//! parts: all of a small record, and the header and key of a large one. One protected part in a group can be rebuilt
+//! from the others. Any number of large values can be corrupt, and their keys are still known.
 //!
-//! The parity record has the form of a removal of a key that no row has, so versions without parity read it and change nothing.
+//! The parity record has the form of a removal of a key that no row has, so versions without parity read it and change
+//! nothing.
 
 use std::ops::Range;
 
@@ -23,7 +24,7 @@ const SEGMENT_FRACTION: u64 = 16;
 
 /// Where a record is in the payload.
 #[derive(Serialize, Deserialize)]
-struct Listed {
+struct RecordInfo {
     /// Bytes between the end of the previous record and this one.
     gap: u32,
     bytes: u32,
@@ -34,7 +35,7 @@ struct Listed {
 /// Collects the parity of a group while its records are encoded.
 pub(super) struct Parity {
     protected_max_bytes: usize,
-    listed: Vec<Listed>,
+    listed: Vec<RecordInfo>,
     end: usize,
     xor: Vec<u8>,
 }
@@ -76,7 +77,7 @@ impl Parity {
         };
         let protected = &payload[offset..offset + protected_bytes];
         xor_into(&mut self.xor, protected);
-        self.listed.push(Listed {
+        self.listed.push(RecordInfo {
             gap: format::length(offset - self.end),
             bytes,
             protected_bytes: format::length(protected_bytes),
@@ -94,14 +95,15 @@ impl Parity {
     }
 }
 
-/// Reads a payload that failed its checksum and ends with a parity record of `parity_bytes`. Returns `None` unless the key of
-/// every record is known.
+/// Reads a payload that failed its checksum and ends with a parity record of `parity_bytes`. Returns `None` unless the
+/// key of every record is known.
 pub(crate) fn rebuild(payload: &Bytes, batches: u32, parity_bytes: u32) -> Option<Rebuilt> {
     let parity_offset = payload.len().checked_sub(parity_bytes as usize)?;
     let Some(parity) = format::decode_row(payload, parity_offset) else {
         return without_parity(payload, batches, parity_offset);
     };
-    let (listed, xor): (Vec<Listed>, _) = postcard::take_from_bytes(parity.key.strip_prefix(PARITY_PREFIX)?).ok()?;
+    let (listed, xor): (Vec<RecordInfo>, _) =
+        postcard::take_from_bytes(parity.key.strip_prefix(PARITY_PREFIX)?).ok()?;
     let mut offsets = Vec::with_capacity(listed.len());
     let (mut end, mut rest, mut damaged) = (0_usize, xor.to_vec(), None::<Range<usize>>);
     for record in &listed {

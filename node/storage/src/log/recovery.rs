@@ -1,13 +1,13 @@
-//! Reading the chain of segments at start.
+//! Reads the chain of segments at startup.
 //!
-//! A power cut may tear the last group and the header of a segment just made; both are cut off, for nobody was told
-//! about them. A group that was durable and is corrupt is [skipped or rebuilt](super::damage) if the keys that it changed are
-//! known. Otherwise data is lost and the store does not open: a segment is missing or truncated, positions do not continue, or
-//! unknown rows were changed.
+//! A power failure can tear the last group, or the header of a new segment. Neither was acknowledged, so both are
+//! discarded. A corrupt group that was durable is [skipped or rebuilt](super::damage) if the keys that it changed are
+//! known. Otherwise data is lost and the store does not open: a segment is missing or truncated, positions have a gap,
+//! or unknown rows were changed.
 //!
-//! What is read need not be on the disk. Linux keeps in memory what a process wrote before it was killed, and what it wrote
-//! before a sync failed; the latter counts as written, so that later syncs succeed without it. Nobody may be told of that, and
-//! nothing written behind it, before it is written again: see [`secure_end`].
+//! Readable data is not necessarily durable. The page cache keeps the writes of a killed process, and also writes whose
+//! sync failed, which later syncs skip. Such data must be rewritten before it is served or appended to: see
+//! [`secure_end`].
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -24,18 +24,18 @@ use super::format::{
 };
 use super::parity::{CorruptRecord, Rebuilt};
 use super::{Segment, segment_number, segment_path};
+use crate::data_dir::OpenError;
 use crate::files::{FileHandle, Files, OpenFor};
-use crate::folder::OpenError;
 use crate::sync::{AtomicU64, Ordering};
 
-/// How much is read at a time when looking for data behind the end.
+/// The read size when searching for data after the end of the log.
 const SEARCH_BYTES: usize = 1 << 20;
-/// How much is copied at a time when a segment is written again.
+/// The chunk size when rewriting a segment.
 const COPY_BYTES: usize = 1 << 20;
-/// What becomes the last segment when it is written again. A start that was cut short may leave it behind.
-pub(crate) const FRESH_FILE: &str = "segment.new";
+/// The temporary file to which the last segment is rewritten. An interrupted start may leave it behind.
+pub(crate) const TEMP_SEGMENT_FILE: &str = "segment.new";
 
-/// Which segments are read through.
+/// Which segments are read in full.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Scan {
     /// All, to rebuild the index.
@@ -46,12 +46,12 @@ pub(crate) enum Scan {
     LastSegment,
 }
 
-/// What the log says.
+/// The result of reading the log.
 pub(crate) struct Recovered {
     pub segments: BTreeMap<u64, Arc<Segment>>,
-    /// The newest position in it.
+    /// The newest position in the log.
     pub last: u64,
-    /// How often the store was opened.
+    /// The number of times that the store has been opened.
     pub starts: u64,
     /// The keys of corrupt records that were read. Later records may have replaced them.
     pub corrupt: Vec<Bytes>,
@@ -68,9 +68,9 @@ impl Recovered {
 /// How the last segment ends.
 #[derive(Default)]
 struct Ending {
-    /// The last group, and where it begins.
+    /// The last group and its offset.
     group: Option<(u64, GroupHeader, Bytes)>,
-    /// Whether it is on disk for certain. The groups before it are, or it would not have been written.
+    /// Whether that group is known to be durable. Earlier groups always are, or it would not have been written.
     is_sealed: bool,
 }
 
@@ -79,10 +79,10 @@ pub(crate) struct Commit {
     pub segment: SegmentHeader,
     /// Position of its first batch.
     pub first: u64,
-    /// Where in the segment its payload begins.
+    /// The offset of its payload in the segment.
     pub start: u64,
     pub rows: Vec<RowRecord>,
-    /// Rows that it changed to values that are lost.
+    /// Its records whose values are lost.
     pub corrupt: Vec<CorruptRecord>,
 }
 
@@ -91,46 +91,46 @@ pub(crate) type Loss = (u64, String);
 
 pub(crate) type Visitor<'a> = dyn FnMut(Commit) -> Result<(), OpenError> + 'a;
 
-/// The header of this segment, or of the oldest one if it was cleaned away; nothing where the chain ends before it.
-pub(crate) fn header_from(files: &dyn Files, folder: &Path, segment: u64) -> Result<Option<SegmentHeader>, OpenError> {
-    let reader = Reader::strict(files, folder);
+/// The header of the first remaining segment at or after `segment`, if there is one.
+pub(crate) fn header_from(files: &dyn Files, dir: &Path, segment: u64) -> Result<Option<SegmentHeader>, OpenError> {
+    let reader = Reader::strict(files, dir);
     let Some(number) = reader.chain()?.into_iter().find(|number| *number >= segment) else {
         return Ok(None);
     };
     Ok(reader.open(number, false)?.map(|segment| segment.header))
 }
 
-/// Reads the chain in `folder` and shows every row read to `visit`. Nothing may be appended before [`secure_end`].
+/// Reads the chain in `dir`, and passes each commit to `visit`. Nothing may be appended before [`secure_end`].
 pub(crate) fn recover(
     files: &dyn Files,
-    folder: &Path,
+    dir: &Path,
     scan: Scan,
     visit: &mut Visitor<'_>,
 ) -> Result<Recovered, OpenError> {
-    Reader::strict(files, folder).recover(scan, visit)
+    Reader::strict(files, dir).recover(scan, visit)
 }
 
 /// Like [`recover`], but continues past lost data, and also returns a description of each loss.
 pub(crate) fn recover_remains(
     files: &dyn Files,
-    folder: &Path,
+    dir: &Path,
     scan: Scan,
     visit: &mut Visitor<'_>,
 ) -> Result<(Recovered, Vec<Loss>), OpenError> {
     let reader = Reader {
         losses: Some(RefCell::default()),
-        ..Reader::strict(files, folder)
+        ..Reader::strict(files, dir)
     };
     let recovered = reader.recover(scan, visit)?;
     if let Some(last) = recovered.segments.values().next_back() {
-        reader.check_behind(last, last.used())?;
+        reader.check_after_end(last, last.used())?;
     }
     Ok((recovered, reader.losses.unwrap_or_default().into_inner()))
 }
 
-/// The numbers of the segments in `folder`, in order.
-pub(crate) fn segment_numbers(files: &dyn Files, folder: &Path) -> io::Result<Vec<u64>> {
-    let names = match files.list(folder) {
+/// The numbers of the segments in `dir`, in order.
+pub(crate) fn segment_numbers(files: &dyn Files, dir: &Path) -> io::Result<Vec<u64>> {
+    let names = match files.list(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
         names => names?,
     };
@@ -139,43 +139,42 @@ pub(crate) fn segment_numbers(files: &dyn Files, folder: &Path) -> io::Result<Ve
     Ok(numbers)
 }
 
-/// Makes sure that all groups are on disk, once it is known that the log is the right one, and cuts off what the last append
-/// left unfinished.
+/// Makes all groups durable, and discards an unfinished append. Call this only after the log has passed its checks.
 ///
-/// Only of the last group that can be unknown. Its segment is written again, to a file that owes nothing to writes that may
-/// have failed, and then takes the old one's place; so the log is whole at every moment.
-pub(crate) fn secure_end(files: &dyn Files, folder: &Path, recovered: &mut Recovered) -> Result<(), OpenError> {
-    check_end(files, folder, recovered)?;
-    let reader = Reader::strict(files, folder);
+/// Only the last group can be in doubt. Its segment is copied to a new file, which no failed write can have affected,
+/// and that file atomically replaces the old one.
+pub(crate) fn secure_end(files: &dyn Files, dir: &Path, recovered: &mut Recovered) -> Result<(), OpenError> {
+    check_end(files, dir, recovered)?;
+    let reader = Reader::strict(files, dir);
     let Some((&number, last)) = recovered.segments.last_key_value() else {
         return Ok(());
     };
     if !recovered.ending.is_sealed {
-        let again = reader.write_again(last, &recovered.ending)?;
+        let again = reader.rewrite(last, &recovered.ending)?;
         recovered.segments.insert(number, Arc::new(again));
     }
     Ok(())
 }
 
-/// Makes sure that the log ends where it was cut off, and was not damaged there.
-pub(crate) fn check_end(files: &dyn Files, folder: &Path, recovered: &Recovered) -> Result<(), OpenError> {
+/// Checks that no intact group follows the end of the log, which would indicate corruption instead of a torn write.
+pub(crate) fn check_end(files: &dyn Files, dir: &Path, recovered: &Recovered) -> Result<(), OpenError> {
     let last = recovered.segments.values().next_back();
     last.map_or(Ok(()), |last| {
-        Reader::strict(files, folder).check_behind(last, last.used())
+        Reader::strict(files, dir).check_after_end(last, last.used())
     })
 }
 
 struct Reader<'a> {
     files: &'a dyn Files,
-    folder: &'a Path,
-    /// Collects the losses, if they are not to end the reading.
+    dir: &'a Path,
+    /// If set, losses are collected here instead of causing an error.
     losses: Option<RefCell<Vec<Loss>>>,
 }
 
 impl<'a> Reader<'a> {
-    fn strict(files: &'a dyn Files, folder: &'a Path) -> Self {
+    fn strict(files: &'a dyn Files, dir: &'a Path) -> Self {
         let losses = None;
-        Reader { files, folder, losses }
+        Reader { files, dir, losses }
     }
 
     fn recover(&self, scan: Scan, visit: &mut Visitor<'_>) -> Result<Recovered, OpenError> {
@@ -229,23 +228,23 @@ impl<'a> Reader<'a> {
     }
 
     fn io<T>(&self, result: io::Result<T>) -> Result<T, OpenError> {
-        result.map_err(OpenError::io(self.folder))
+        result.map_err(OpenError::io(self.dir))
     }
 
     /// Reports data that is lost from a segment.
     fn lost(&self, segment: u64, what: &str) -> Result<(), OpenError> {
         let what = format!("{segment:08}.log: {what}");
         let Some(losses) = &self.losses else {
-            let folder = self.folder.to_owned();
-            return Err(OpenError::Damaged { folder, what });
+            let dir = self.dir.to_owned();
+            return Err(OpenError::Damaged { folder: dir, what });
         };
         losses.borrow_mut().push((segment, what));
         Ok(())
     }
 
-    /// The numbers of the segments, which follow one another.
+    /// The numbers of the segments. A gap is reported as a loss.
     fn chain(&self) -> Result<Vec<u64>, OpenError> {
-        let numbers = self.io(segment_numbers(self.files, self.folder))?;
+        let numbers = self.io(segment_numbers(self.files, self.dir))?;
         for pair in numbers.windows(2).filter(|pair| pair[0] + 1 != pair[1]) {
             match pair[1] - pair[0] - 2 {
                 0 => self.lost(pair[0] + 1, "the file is missing")?,
@@ -255,9 +254,9 @@ impl<'a> Reader<'a> {
         Ok(numbers)
     }
 
-    /// Opens a segment, or removes it and answers nothing when it was still being made as the power went.
+    /// Opens a segment. If a power failure interrupted its creation, removes it and returns `None`.
     fn open(&self, number: u64, may_be_torn: bool) -> Result<Option<Segment>, OpenError> {
-        let path = segment_path(self.folder, number);
+        let path = segment_path(self.dir, number);
         let file = self.io(self.files.open(&path, OpenFor::Write))?;
         let head = self.io(file.read_at(0, SEGMENT_HEADER_BYTES))?;
         match SegmentHeader::decode_correcting(&head) {
@@ -274,21 +273,21 @@ impl<'a> Reader<'a> {
                 .lost(number, "the header does not match this segment")
                 .map(|()| None),
             Err(BadHeader::Newer(found)) => Err(OpenError::Newer {
-                folder: self.folder.to_owned(),
+                folder: self.dir.to_owned(),
                 found,
                 known: SEGMENT_FORMAT,
             }),
-            // Groups are only written behind a header that is on disk.
+            // Groups are written only after the header is durable.
             Err(BadHeader::Torn) if may_be_torn && self.is_zero(file.as_ref(), SEGMENT_HEADER_BYTES as u64)? => {
                 self.io(self.files.remove(&path))?;
-                self.io(self.files.sync_folder(self.folder))?;
+                self.io(self.files.sync_dir(self.dir))?;
                 Ok(None)
             }
             Err(BadHeader::Torn) => self.lost(number, "the header is corrupt").map(|()| None),
         }
     }
 
-    /// Shows the segment's rows to `visit`; returns where its last durable group ends.
+    /// Passes the segment's commits to `visit`. Returns the end of its last valid group.
     fn scan(
         &self,
         segment: &Segment,
@@ -351,8 +350,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Makes sure that behind `end` there is nothing but what the last, unfinished append may have left.
-    fn check_behind(&self, segment: &Segment, end: u64) -> Result<(), OpenError> {
+    /// Checks that only the remains of one unfinished append follow `end`.
+    fn check_after_end(&self, segment: &Segment, end: u64) -> Result<(), OpenError> {
         if self.is_zero(segment.file.as_ref(), end)? {
             return Ok(());
         }
@@ -365,19 +364,19 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Puts a new file in the place of the last segment, with the same groups.
-    fn write_again(&self, old: &Segment, ending: &Ending) -> Result<Segment, OpenError> {
-        let fresh = self.folder.join(FRESH_FILE);
+    /// Replaces the last segment with a new file that has the same groups.
+    fn rewrite(&self, old: &Segment, ending: &Ending) -> Result<Segment, OpenError> {
+        let fresh = self.dir.join(TEMP_SEGMENT_FILE);
         let file = self.io(self.files.open(&fresh, OpenFor::Create))?;
         let written = copy(old, ending, file.as_ref()).and_then(|()| file.sync_data());
         if written.is_err() {
-            // It may have taken the last room. Whether it could be removed does not matter: the next start removes it.
+            // The file may have used the last free space. If the removal fails, the next start retries it.
             let _ = self.files.remove(&fresh);
         }
         self.io(written)?;
-        let path = segment_path(self.folder, old.header.segment);
+        let path = segment_path(self.dir, old.header.segment);
         self.io(self.files.rename(&fresh, &path))?;
-        self.io(self.files.sync_folder(self.folder))?;
+        self.io(self.files.sync_dir(self.dir))?;
         Ok(Segment {
             header: old.header,
             file,
@@ -401,8 +400,8 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Copies a segment. What may be in the page cache alone, its header and its last group, is written as it was when it was
-/// checked: the cache may have lost it since.
+/// Copies a segment. Its header and last group may have existed only in the page cache, and may since have been
+/// evicted, so they are written from the verified copies in memory.
 fn copy(segment: &Segment, ending: &Ending, to: &dyn FileHandle) -> io::Result<()> {
     to.reserve(segment.used())?;
     to.write_at(0, &segment.header.encode())?;
@@ -411,13 +410,13 @@ fn copy(segment: &Segment, ending: &Ending, to: &dyn FileHandle) -> io::Result<(
     };
     let mut offset = SEGMENT_HEADER_BYTES as u64;
     while offset < *last {
-        let piece = usize::try_from(last - offset).map_or(COPY_BYTES, |left| left.min(COPY_BYTES));
-        let data = segment.file.read_at(offset, piece)?;
-        if data.len() < piece {
+        let chunk = usize::try_from(last - offset).map_or(COPY_BYTES, |left| left.min(COPY_BYTES));
+        let data = segment.file.read_at(offset, chunk)?;
+        if data.len() < chunk {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         to.write_at(offset, &data)?;
-        offset += piece as u64;
+        offset += chunk as u64;
     }
     to.write_at(offset, &header.encode(&segment.header.salt))?;
     to.write_at(offset + GROUP_HEADER_BYTES as u64, payload)

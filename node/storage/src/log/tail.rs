@@ -9,13 +9,13 @@ use trellis_env::Random;
 
 use super::format::{self, GROUP_HEADER_BYTES, GroupHeader, GroupKind, SegmentHeader};
 use super::parity::Parity;
-use super::{AppendError, Log, LogPosition, Placed, Segment};
+use super::{AppendError, AppendedRow, Log, LogPosition, Segment};
 use crate::files::is_temporary;
 use crate::rows::{Batch, Change, Position};
 use crate::sync::Ordering;
 
-/// How far the last segment is extended at a time, so that most commits change no file length: on ext4 that is the
-/// difference between one and two waits for the disk.
+/// The preallocation step of the last segment. Most commits then leave the file length unchanged, which on ext4 saves
+/// one of two waits for the disk.
 const RESERVE_STEP_BYTES: u64 = 4 << 20;
 
 /// The end of the log, for its only writer.
@@ -33,8 +33,15 @@ pub(crate) struct Tail {
 }
 
 impl Tail {
-    /// The end of a chain with `starts` starts whose next position is `next`. Creates the first segment if there is none.
-    pub fn open(log: &Log, starts: u64, next: u64, segment_bytes: u64, random: Arc<dyn Random>) -> io::Result<Self> {
+    /// The end of a chain with `starts` starts whose next position is `next`. Creates the first segment if there is
+    /// none.
+    pub(crate) fn open(
+        log: &Log,
+        starts: u64,
+        next: u64,
+        segment_bytes: u64,
+        random: Arc<dyn Random>,
+    ) -> io::Result<Self> {
         let last = log.segments().pop();
         let segment = match last {
             Some(segment) => segment,
@@ -56,8 +63,12 @@ impl Tail {
     }
 
     /// Appends the batches, which continue the log's positions, as one group, and returns when they are on disk.
-    pub fn append(&mut self, log: &Log, batches: &[(Position, Arc<Batch>)]) -> Result<Vec<Placed>, AppendError> {
-        self.make_room(log)?;
+    pub(crate) fn append(
+        &mut self,
+        log: &Log,
+        batches: &[(Position, Arc<Batch>)],
+    ) -> Result<Vec<AppendedRow>, AppendError> {
+        self.rotate_if_full(log)?;
         let start = self.segment.used();
         let mut placed = Vec::new();
         self.group.clear();
@@ -74,7 +85,7 @@ impl Tail {
                     bytes,
                 );
                 let place = LogPosition::new(self.segment.header.segment, start, offset, bytes)?;
-                placed.push(Placed {
+                placed.push(AppendedRow {
                     key: key.clone(),
                     row: change.clone().into_value().map(|value| (place, value)),
                 });
@@ -87,10 +98,10 @@ impl Tail {
         Ok(placed)
     }
 
-    /// Appends that the store was opened once more.
+    /// Appends the record of a start.
     pub(crate) fn append_start(&mut self, log: &Log) -> Result<(), AppendError> {
         // A new segment must not count this start before its commit exists: peers rely on one commit for each start.
-        self.make_room(log)?;
+        self.rotate_if_full(log)?;
         self.starts += 1;
         self.group.clear();
         self.group.resize(GROUP_HEADER_BYTES, 0);
@@ -119,7 +130,7 @@ impl Tail {
             (self.reserved, self.is_recorded) = (reserved, false);
         }
         self.segment.file.write_at(start, &self.group)?;
-        // After a failed sync nothing is known about what is on disk, no matter why it failed.
+        // After a failed sync, the state of the disk is unknown, whatever the cause.
         self.segment.file.sync_data().map_err(AppendError::Failed)?;
         self.segment.end.store(end, Ordering::Relaxed);
         self.next = header.last() + 1;
@@ -143,8 +154,8 @@ impl Tail {
         })
     }
 
-    /// Notes behind the last group that it is on disk. Whether the note gets there before a power cut does not matter.
-    pub fn seal(&self, log: &Log) -> io::Result<()> {
+    /// Writes a seal after the last group, to mark it as durable. The seal itself may be lost in a power failure.
+    pub(crate) fn seal(&self, log: &Log) -> io::Result<()> {
         let noted = log.extent.write(|extent| extent.durable = self.next - 1);
         noted.or_else(|error| if is_temporary(&error) { Ok(()) } else { Err(error) })?;
         let end = self.segment.used();
@@ -168,15 +179,15 @@ impl Tail {
         self.segment.file.sync_data()
     }
 
-    /// Goes on to a new segment when the current one is full.
-    fn make_room(&mut self, log: &Log) -> Result<(), AppendError> {
+    /// Starts a new segment if the current one is full.
+    fn rotate_if_full(&mut self, log: &Log) -> Result<(), AppendError> {
         let end = self.segment.used();
         if end < self.segment_bytes {
             return Ok(());
         }
         self.is_recorded = false;
         self.record(log, end)?;
-        // The room that was reserved and not used goes back; should a power cut undo this, zeros remain at the end.
+        // Release the unused preallocated space. If a power failure undoes this, the file merely ends with zeros.
         self.segment.file.truncate(end)?;
         self.reserved = end;
         let next = self.segment.header.segment + 1;
@@ -187,8 +198,8 @@ impl Tail {
     }
 }
 
-/// The batches of a group without the changes that later ones replace. A group is on disk whole or not at all, so nobody misses
-/// them; and every write to a bucket changes the row that has its usage.
+/// The batches of a group without the changes that later ones replace. A group is atomic, so they can never be
+/// observed. They are common, because every write to a bucket changes its usage row.
 fn last_changes(batches: &[(Position, Arc<Batch>)]) -> Vec<Batch> {
     let mut later = BTreeSet::new();
     let mut kept = vec![Batch::new(); batches.len()];
@@ -241,7 +252,7 @@ mod tests {
         }
 
         #[test]
-        fn a_segment_is_found_by_its_name(number in any::<u64>()) {
+        fn segment_number_round_trips_through_file_name(number in any::<u64>()) {
             let path = segment_path(Path::new("log"), number);
             let name = path.file_name().and_then(|name| name.to_str()).unwrap();
             prop_assert_eq!(segment_number(name), Some(number));

@@ -1,7 +1,7 @@
-//! Blocks in memory: the twin that the simulation runs on.
+//! An in-memory block store for the simulator.
 //!
-//! A put takes virtual time and is durable when it returns; one that a crash interrupts may have been stored or not, as
-//! the test decides. A [`MemoryBlockDisk`] outlives the crash, and can rot.
+//! A put takes virtual time and is durable when it returns. If a crash interrupts it, the block may or may not be
+//! stored. A [`MemoryBlockDisk`] survives crashes, and supports injected faults.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -14,7 +14,7 @@ use trellis_env::{Boxed, Env};
 
 use crate::blocks::{Block, BlockName, BlockNames, Blocks, BlocksError, Urgency};
 
-/// What a simulated crash leaves behind. Clones are the same disk.
+/// The block storage that survives a simulated crash. Clones refer to the same disk.
 #[derive(Debug, Clone, Default)]
 pub struct MemoryBlockDisk(Arc<Mutex<Contents>>);
 
@@ -23,7 +23,7 @@ struct Contents {
     blocks: BTreeMap<BlockName, Bytes>,
     damaged: Vec<(BlockName, Bytes)>,
     full: bool,
-    /// Bytes of blocks that it takes, if there is a limit.
+    /// The maximum total size of the blocks, if there is a limit.
     capacity: Option<u64>,
     next_write_fails: bool,
     closed: bool,
@@ -45,17 +45,17 @@ impl MemoryBlockDisk {
         })))
     }
 
-    /// From now on the disk is (not) full.
+    /// Sets whether the disk is full.
     pub fn set_full(&self, full: bool) {
         self.contents().full = full;
     }
 
-    /// From now on it takes so many bytes of blocks and no more.
+    /// Limits the total size of the blocks.
     pub fn set_capacity(&self, bytes: u64) {
         self.contents().capacity = Some(bytes);
     }
 
-    /// From now on the disk is (not) away: nobody can say what is on it.
+    /// Sets whether the disk is offline, which makes reads and writes fail.
     pub fn set_away(&self, away: bool) {
         self.contents().away = away;
     }
@@ -65,7 +65,7 @@ impl MemoryBlockDisk {
         self.contents().next_write_fails = true;
     }
 
-    /// Flips a bit of the block; says whether it is there.
+    /// Flips a bit of the block. Returns whether the block exists.
     pub fn rot(&self, name: BlockName) -> bool {
         let mut contents = self.contents();
         let Some(data) = contents.blocks.get_mut(&name) else {
@@ -80,12 +80,12 @@ impl MemoryBlockDisk {
         true
     }
 
-    /// Loses the block as a dying disk does; says whether it was there.
+    /// Silently loses the block, as a failing disk would. Returns whether it existed.
     pub fn lose(&self, name: BlockName) -> bool {
         self.contents().blocks.remove(&name).is_some()
     }
 
-    /// The blocks whose content is not what their name says.
+    /// The blocks whose data does not match their hash.
     pub fn rotten(&self) -> Vec<BlockName> {
         let contents = self.contents();
         let rotten = contents
@@ -95,12 +95,12 @@ impl MemoryBlockDisk {
         rotten.map(|(name, _)| *name).collect()
     }
 
-    /// Is this block there, damaged or not?
+    /// Whether the block exists, even if it is corrupt.
     pub fn has(&self, name: BlockName) -> bool {
         self.contents().blocks.contains_key(&name)
     }
 
-    /// The blocks that are there.
+    /// The hashes of all stored blocks.
     pub fn names(&self) -> Vec<BlockName> {
         self.contents().blocks.keys().copied().collect()
     }
@@ -111,13 +111,13 @@ impl MemoryBlockDisk {
 }
 
 impl Contents {
-    fn has_room_for(&self, block: &Block) -> bool {
+    fn has_space_for(&self, block: &Block) -> bool {
         let used: u64 = self.blocks.values().map(|data| data.len() as u64).sum();
         let needed = used.saturating_add(block.data().len() as u64);
         !self.full && self.capacity.is_none_or(|capacity| needed <= capacity)
     }
 
-    fn check_there(&self) -> Result<(), BlocksError> {
+    fn check_online(&self) -> Result<(), BlocksError> {
         match self.away {
             true => Err(BlocksError::Away {
                 folder: PathBuf::from("memory"),
@@ -127,7 +127,7 @@ impl Contents {
     }
 
     fn before_write(&mut self) -> Result<(), BlocksError> {
-        self.check_there()?;
+        self.check_online()?;
         if std::mem::take(&mut self.next_write_fails) {
             self.closed = true;
         }
@@ -147,7 +147,7 @@ pub struct MemoryBlocks {
 }
 
 impl MemoryBlocks {
-    /// Opens what is on the disk. A write takes up to twice `write_time`.
+    /// Opens the store on `disk`. A write takes between one and two times `write_time`.
     pub fn open(disk: &MemoryBlockDisk, env: Env, write_time: Duration) -> Self {
         let mut contents = disk.contents();
         (contents.closed, contents.next_write_fails) = (false, false);
@@ -159,7 +159,7 @@ impl MemoryBlocks {
         }
     }
 
-    async fn take_time(&self) {
+    async fn simulate_latency(&self) {
         if !self.write_time.is_zero() {
             let width = u64::try_from(self.write_time.as_nanos()).unwrap_or(u64::MAX);
             self.env
@@ -171,10 +171,10 @@ impl MemoryBlocks {
 
     async fn store(&self, block: Block) -> Result<(), BlocksError> {
         block.check()?;
-        self.take_time().await;
+        self.simulate_latency().await;
         let mut contents = self.disk.contents();
         let is_here = contents.blocks.get(&block.name()) == Some(block.data());
-        if !is_here && !contents.has_room_for(&block) {
+        if !is_here && !contents.has_space_for(&block) {
             return Err(BlocksError::Full {
                 folder: PathBuf::from("memory"),
                 min_free_bytes: 0,
@@ -187,7 +187,7 @@ impl MemoryBlocks {
 
     fn load(&self, name: BlockName) -> Result<Option<Bytes>, BlocksError> {
         let mut contents = self.disk.contents();
-        contents.check_there()?;
+        contents.check_online()?;
         let Some(data) = contents.blocks.get(&name).cloned() else {
             return Ok(None);
         };
@@ -218,19 +218,19 @@ impl Blocks for MemoryBlocks {
 
     fn has(&self, name: BlockName) -> Boxed<'_, Result<bool, BlocksError>> {
         let contents = self.disk.contents();
-        let has = contents.check_there().map(|()| contents.blocks.contains_key(&name));
+        let has = contents.check_online().map(|()| contents.blocks.contains_key(&name));
         Box::pin(std::future::ready(has))
     }
 
     fn size(&self, name: BlockName) -> Boxed<'_, Result<Option<u64>, BlocksError>> {
         let contents = self.disk.contents();
         let bytes = |()| contents.blocks.get(&name).map(|data| data.len() as u64);
-        Box::pin(std::future::ready(contents.check_there().map(bytes)))
+        Box::pin(std::future::ready(contents.check_online().map(bytes)))
     }
 
     fn remove(&self, name: BlockName) -> Boxed<'_, Result<(), BlocksError>> {
         Box::pin(async move {
-            self.take_time().await;
+            self.simulate_latency().await;
             let mut contents = self.disk.contents();
             contents.before_write()?;
             contents.blocks.remove(&name);
@@ -252,7 +252,7 @@ impl Blocks for MemoryBlocks {
     }
 
     fn check_open(&self) -> Result<(), BlocksError> {
-        self.disk.contents().check_there()
+        self.disk.contents().check_online()
     }
 
     fn is_disk_away(&self) -> bool {

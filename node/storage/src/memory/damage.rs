@@ -17,7 +17,7 @@ pub enum StoreFile {
     Log,
     /// A table or the manifest of the index.
     Index,
-    /// The list of segments, or the note of a clean shutdown.
+    /// The list of segments, or the record of a clean shutdown.
     Note,
 }
 
@@ -63,7 +63,7 @@ impl SimDisk {
             FileDamage::Remove => self.remove(&path)?,
         }
         file.sync_data()?;
-        self.sync_folder(path.parent().unwrap_or(&path))?;
+        self.sync_dir(path.parent().unwrap_or(&path))?;
         Ok(Some(path))
     }
 }

@@ -1,4 +1,4 @@
-//! What outlives the crashes of a simulated process: the disk with its rows.
+//! The simulated disk of a row store, which survives the crashes of a simulated process.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -11,40 +11,40 @@ use trellis_env::Random;
 use super::damage::{FileDamage, StoreFile};
 use super::files::SimDisk;
 use super::power_loss::{LOSSES, Loss};
+use crate::data_dir::OpenError;
 use crate::dirty::Group;
-use crate::engine::{Engine, Opened, RowsConfig, Step};
+use crate::engine::{Engine, OpenReport, RowsConfig, Step};
 use crate::files::{Files, read_file};
-use crate::folder::OpenError;
 use crate::rows::{Batch, Change, KEYS_END};
 
-/// Segments at the end of the log that never rot: what is found behind a commit proves that it was on disk, and the last
-/// one may be taken for torn.
-const SEGMENTS_SPARED: usize = 2;
-/// A disk that fails does so at one of the next changes, of which a commit has two.
+/// The number of newest segments that [`MemoryDisk::rot`] never corrupts. Only later data proves that a commit was
+/// durable, so corruption of the last one could pass as a torn write.
+const PROTECTED_SEGMENTS: usize = 2;
+/// An injected failure hits one of this many next operations. A commit performs two.
 const FAILS_WITHIN: usize = 4;
 
-/// What a simulated crash leaves behind. Clones are the same disk.
+/// The row storage that survives a simulated crash. Clones refer to the same disk.
 #[derive(Clone)]
 pub struct MemoryDisk(Arc<Mutex<Contents>>);
 
 struct Contents {
     files: SimDisk,
     sizes: RowsConfig,
-    /// The rows on disk, for tests that look behind the back of the store.
+    /// The durable rows, for tests that inspect the disk directly.
     durable: BTreeMap<Bytes, Bytes>,
     process: Option<Arc<Process>>,
     /// The data format. It is above all real formats unless a test sets it.
     format: u32,
 }
 
-/// The engine of a store that is open, and what it is writing.
+/// The engine of an open store, and the group that it is writing.
 pub struct Process {
     pub(crate) engine: Engine,
     writing: Mutex<Option<Group>>,
 }
 
 impl MemoryDisk {
-    /// An empty disk. Segments of the log on it are short, so that they change and are cleaned all the time.
+    /// An empty disk with short log segments, so that segments are started and cleaned frequently.
     pub fn new() -> Self {
         Self::with(RowsConfig {
             min_free_bytes: 1 << 20,
@@ -79,7 +79,7 @@ impl MemoryDisk {
         self.contents().format = format;
     }
 
-    /// Ends the store that uses the disk: what is not durable is lost.
+    /// Crashes the store that uses the disk. Everything that is not durable is lost.
     pub fn crash(&self) {
         let mut contents = self.contents();
         contents.end_process();
@@ -87,8 +87,8 @@ impl MemoryDisk {
         contents.lose(steps, Loss::Everything, 0);
     }
 
-    /// Ends the store that uses the disk as a power cut would: in the middle of whatever it was writing. What is left of
-    /// that, and of all that was not synced, is drawn from `seed`.
+    /// Simulates a power failure in the middle of the store's current work. `seed` determines which unsynced data
+    /// survives.
     pub fn cut_power(&self, seed: u64) {
         let mut random = Rng::with_seed(seed);
         let (mut contents, steps) = self.end_midway(&mut random);
@@ -96,18 +96,18 @@ impl MemoryDisk {
         contents.lose(steps, loss, random.u64(..));
     }
 
-    /// Ends the store that uses the disk as `kill -9` would, at a moment drawn from `seed`. The next one reads what this one
-    /// wrote, whether it is on the disk or not, as long as the cache has it.
+    /// Simulates `kill -9` at a moment determined by `seed`. The next store also sees unsynced writes, unless the page
+    /// cache has evicted them.
     pub fn kill(&self, seed: u64) {
         let mut random = Rng::with_seed(seed);
         let (mut contents, steps) = self.end_midway(&mut random);
         contents.files = contents.files.after_kill(steps);
         if random.bool() {
-            contents.files.forget_cache();
+            contents.files.evict_cache();
         }
     }
 
-    /// Ends the store in one of these two ways.
+    /// Calls either [`Self::cut_power`] or [`Self::kill`], as determined by `seed`.
     pub fn end(&self, seed: u64) {
         match Rng::with_seed(!seed).bool() {
             true => self.cut_power(seed),
@@ -115,7 +115,7 @@ impl MemoryDisk {
         }
     }
 
-    /// Ends the process after some steps of what it was about to do; says after how many.
+    /// Runs the pending work and stops the process. Returns a random number of disk steps within that work.
     fn end_midway(&self, random: &mut Rng) -> (MutexGuard<'_, Contents>, usize) {
         let mut contents = self.contents();
         let before = contents.files.steps();
@@ -129,8 +129,8 @@ impl MemoryDisk {
         (contents, steps)
     }
 
-    /// Starts a store on what the disk holds; ends the one that used it before, as a crash would.
-    pub fn open(&self, random: Arc<dyn Random>) -> Result<(Arc<Process>, Opened), OpenError> {
+    /// Starts a store on this disk. Any store that is still using it crashes first.
+    pub fn open(&self, random: Arc<dyn Random>) -> Result<(Arc<Process>, OpenReport), OpenError> {
         if self.contents().process.is_some() {
             self.crash();
         }
@@ -151,7 +151,7 @@ impl MemoryDisk {
             what: error.to_string(),
         })?;
         contents.durable = rows.value.into_iter().collect();
-        contents.files.forget_synced();
+        contents.files.compact_steps();
         let process = Arc::new(Process {
             engine,
             writing: Mutex::new(None),
@@ -160,40 +160,40 @@ impl MemoryDisk {
         Ok((process, opened))
     }
 
-    /// Ends the write that `process` began, and notes what is durable since.
+    /// Finishes the write that `process` started, and records the rows that became durable.
     pub(super) fn end_write(&self, process: &Process) -> Step {
         let mut contents = self.contents();
         let (step, written) = process.end_write();
-        written.iter().for_each(|batch| contents.note(batch));
-        contents.files.forget_synced();
+        written.iter().for_each(|batch| contents.record_durable(batch));
+        contents.files.compact_steps();
         step
     }
 
-    /// From now on the disk is (not) full, but for its reserve. A store sees it after its next commit.
+    /// Sets whether the disk is full except for its reserve. A store notices this after its next commit.
     pub fn set_full(&self, full: bool) {
         let free = self.contents().sizes.min_free_bytes.saturating_sub(1);
         self.set_free(if full { free } else { u64::MAX });
     }
 
-    /// From now on so many bytes can be written and no more.
+    /// Sets the free space.
     pub fn set_free(&self, bytes: u64) {
         let contents = self.contents();
         let in_use = contents.files.in_use();
         contents.files.set_capacity(in_use.saturating_add(bytes));
     }
 
-    /// One of the next changes fails, which closes the store.
+    /// Makes one of the next few operations fail, which closes the store.
     pub fn fail_soon(&self, seed: u64) {
         let successes = Rng::with_seed(seed).usize(..FAILS_WITHIN);
         self.contents().files.fail_after(successes);
     }
 
-    /// Flips a bit of an older commit, drawn from `seed`; says whether there is one. The bit stays flipped until the disk is
-    /// mended.
+    /// Flips a bit of an older commit, chosen by `seed`, until [`Self::mend`] is called. Returns whether there is such
+    /// a commit.
     pub fn rot(&self, seed: u64) -> bool {
         let (mut random, contents) = (Rng::with_seed(seed), self.contents());
         let segments = contents.files.files(Path::new("/log"));
-        let older = segments.len().saturating_sub(SEGMENTS_SPARED);
+        let older = segments.len().saturating_sub(PROTECTED_SEGMENTS);
         let Some(path) = random.choice(&segments[..older]) else {
             return false;
         };
@@ -202,7 +202,8 @@ impl MemoryDisk {
         usize::try_from(bit).is_ok_and(|bit| contents.files.rot(path, bit).is_ok())
     }
 
-    /// Permanently damages one file of this kind, drawn from `seed`. Returns its path, or `None` if there is no such file.
+    /// Permanently damages one file of this kind, drawn from `seed`. Returns its path, or `None` if there is no such
+    /// file.
     pub fn damage(&self, kind: StoreFile, damage: FileDamage, seed: u64) -> Option<PathBuf> {
         let contents = self.contents();
         contents.files.damage(kind, damage, &mut Rng::with_seed(seed)).ok()?
@@ -219,12 +220,12 @@ impl MemoryDisk {
         files.files(Path::new("/log")).iter().filter_map(flip).count() > 0
     }
 
-    /// Nothing is rotten any more.
+    /// Restores all flipped bits.
     pub fn mend(&self) {
         self.contents().files.mend();
     }
 
-    /// The disk as somebody may have copied it now, to come back with it later.
+    /// An independent copy of the durable state, like a backup that can be restored later.
     pub fn copy(&self) -> Self {
         let contents = self.contents();
         let files = &contents.files;
@@ -232,7 +233,7 @@ impl MemoryDisk {
         Self::holding(left, contents.sizes.clone(), contents.durable.clone())
     }
 
-    /// Loses a row that was settled, as a damaged index would; says whether it was there.
+    /// Drops a settled row from the index, as corruption could. Returns whether it existed.
     pub fn lose(&self, key: &[u8]) -> bool {
         let contents = self.contents();
         let process = contents.process.as_ref();
@@ -244,7 +245,7 @@ impl MemoryDisk {
         })
     }
 
-    /// What a crash would leave under a key.
+    /// The durable value of a key.
     pub fn durable(&self, key: &[u8]) -> Option<Bytes> {
         self.contents().durable.get(key).cloned()
     }
@@ -268,14 +269,14 @@ impl Contents {
         }
     }
 
-    /// The power went after the first `steps`; the disk is as full as it was.
+    /// Cuts the power after the first `steps` steps. The capacity is preserved.
     fn lose(&mut self, steps: usize, loss: Loss, seed: u64) {
         let capacity = self.files.capacity();
         self.files = self.files.after_power_cut(steps, loss, seed);
         self.files.set_capacity(capacity);
     }
 
-    fn note(&mut self, batch: &Batch) {
+    fn record_durable(&mut self, batch: &Batch) {
         for (key, change) in batch {
             match change {
                 Change::Put(value) => self.durable.insert(key.clone(), value.clone()),
@@ -286,7 +287,8 @@ impl Contents {
 }
 
 impl Process {
-    /// Takes what waits for the disk; says whether there was anything. Nothing of it is on disk before the write ends.
+    /// Dequeues the next group, and returns whether there was one. None of it reaches the disk until the write
+    /// finishes.
     pub(super) fn begin_write(&self) -> bool {
         let group = self.engine.next_group();
         let begins = group.is_some();
@@ -294,7 +296,7 @@ impl Process {
         begins
     }
 
-    /// Writes and syncs what was taken. Returns the batches that are durable since.
+    /// Writes and syncs the dequeued group. Returns the batches that became durable.
     fn end_write(&self) -> (Step, Vec<Arc<Batch>>) {
         let Some(group) = self.writing().take() else {
             return (Step::Idle, Vec::new());

@@ -1,11 +1,10 @@
-//! A disk that writes down every step, and can tell what may be left of them when the power goes.
+//! A simulated disk that records every operation as a *step*, and can compute its state after a power failure.
 //!
-//! Model: what a file's `sync_data` covered is there, and names that their folder's `sync_folder` covered. Of the rest,
-//! anything may be there or not, as `power_loss` draws it. Bits may rot, which every read sees, until something else
-//! is written there.
+//! Data covered by `sync_data` survives, as do directory entries covered by `sync_dir`. Any part of the rest may
+//! survive, as chosen by `power_loss`. A flipped bit affects every read until it is overwritten.
 //!
-//! Reads are answered from a cache, as Linux does, and it outlives the process. After a failed sync it shows what is not on
-//! the disk and never will be, however many syncs succeed later; until it is forgotten, in whole or in part.
+//! As on Linux, reads come from a page cache that outlives the process. After a failed sync, the cache shows data that
+//! no later sync will write, until that data is evicted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -16,16 +15,16 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use fastrand::Rng;
 
-use super::power_loss::{Loss, Name, Step, fate, keeps};
+use super::power_loss::{EntryChange, Loss, Step, surviving_steps, sync_outcomes};
 use crate::files::{FileHandle, Files, OpenFor, parent};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Node {
-    Folder,
+    Dir,
     File(usize),
 }
 
-/// A bit of a file.
+/// The index of a file, and a bit offset in it.
 type Bit = (usize, usize);
 
 #[derive(Debug, Clone, Default)]
@@ -35,14 +34,14 @@ struct Content {
 }
 
 impl Content {
-    fn rename(&mut self, change: &Name) {
+    fn rename(&mut self, change: &EntryChange) {
         match change {
-            Name::Made(path, node) => self.names.insert(path.clone(), *node),
-            Name::Moved(from, to, node) => {
+            EntryChange::Created(path, node) => self.names.insert(path.clone(), *node),
+            EntryChange::Moved(from, to, node) => {
                 self.names.remove(from);
                 self.names.insert(to.clone(), *node)
             }
-            Name::Gone(path) => self.names.remove(path),
+            EntryChange::Removed(path) => self.names.remove(path),
         };
     }
 
@@ -54,22 +53,22 @@ impl Content {
 
     fn change(&mut self, step: &Step) {
         match step {
-            Step::Name(change) => self.rename(change),
+            Step::Entry(change) => self.rename(change),
             Step::Write { file, offset, data } => self.write(*file, *offset, data),
             Step::Resize { file, bytes } => self.files[*file].resize(*bytes, 0),
-            Step::Sync { .. } | Step::FailedSync { .. } | Step::SyncFolder(_) | Step::FailedSyncFolder(_) => {}
+            Step::Sync { .. } | Step::FailedSync { .. } | Step::SyncDir(_) | Step::FailedSyncDir(_) => {}
         }
     }
 
     fn file(&self, path: &Path) -> io::Result<usize> {
         match self.names.get(path) {
             Some(Node::File(file)) => Ok(*file),
-            Some(Node::Folder) | None => Err(io::ErrorKind::NotFound.into()),
+            Some(Node::Dir) | None => Err(io::ErrorKind::NotFound.into()),
         }
     }
 
-    /// Forgets what was in files without a name, which nobody has open.
-    fn drop_nameless(&mut self) {
+    /// Frees the content of unlinked files. None of them may be open.
+    fn drop_unlinked(&mut self) {
         let named: BTreeSet<usize> = self.names.values().filter_map(Node::file).collect();
         let files = self.files.iter_mut().enumerate();
         let nameless = files.filter(|(file, _)| !named.contains(file));
@@ -80,7 +79,7 @@ impl Content {
 impl Node {
     fn file(&self) -> Option<usize> {
         match self {
-            Self::Folder => None,
+            Self::Dir => None,
             Self::File(file) => Some(*file),
         }
     }
@@ -88,29 +87,29 @@ impl Node {
 
 #[derive(Debug)]
 struct Inner {
-    /// What was there, durably, before the first step.
+    /// The durable state before the first recorded step.
     base: Content,
     steps: Vec<Step>,
     live: Content,
     capacity: u64,
     /// Successful changes left before one fails.
     fails_after: Option<usize>,
-    rotten: BTreeSet<Bit>,
+    flipped: BTreeSet<Bit>,
 }
 
-/// See the module. Clones are the same disk.
+/// A simulated file system. Clones refer to the same disk.
 #[derive(Debug, Clone)]
 pub(crate) struct SimDisk(Arc<Mutex<Inner>>);
 
 impl SimDisk {
-    pub fn new() -> Self {
+    pub(super) fn new() -> Self {
         let mut base = Content::default();
-        base.names.insert(PathBuf::from("/"), Node::Folder);
+        base.names.insert(PathBuf::from("/"), Node::Dir);
         Self::with(base, BTreeSet::new())
     }
 
-    fn with(mut base: Content, rotten: BTreeSet<Bit>) -> Self {
-        base.drop_nameless();
+    fn with(mut base: Content, flipped: BTreeSet<Bit>) -> Self {
+        base.drop_unlinked();
         let live = base.clone();
         let inner = Inner {
             base,
@@ -118,28 +117,28 @@ impl SimDisk {
             live,
             capacity: u64::MAX,
             fails_after: None,
-            rotten,
+            flipped,
         };
         Self(Arc::new(Mutex::new(inner)))
     }
 
-    /// Steps so far, but for those that were forgotten.
-    pub fn steps(&self) -> usize {
+    /// The number of recorded steps, excluding those that were compacted.
+    pub(super) fn steps(&self) -> usize {
         self.inner().steps.len()
     }
 
-    /// The disk as found when the power went after the first `steps`.
+    /// The disk after a power failure that follows the first `steps` steps.
     pub(crate) fn after_power_cut(&self, steps: usize, loss: Loss, seed: u64) -> Self {
         let inner = self.inner();
         let mut content = inner.base.clone();
         content.files.resize(inner.live.files.len(), Vec::new());
-        for step in keeps(&inner.steps[..steps], loss, &mut Rng::with_seed(seed)) {
+        for step in surviving_steps(&inner.steps[..steps], loss, &mut Rng::with_seed(seed)) {
             content.change(&step);
         }
-        Self::with(content, inner.rotten.clone())
+        Self::with(content, inner.flipped.clone())
     }
 
-    /// The disk as found by the next process when this one was killed after the first `steps`: the cache is still there.
+    /// The disk after the process was killed following the first `steps` steps. The page cache survives.
     pub(crate) fn after_kill(&self, steps: usize) -> Self {
         let inner = self.inner();
         let mut left = Inner {
@@ -148,28 +147,28 @@ impl SimDisk {
             live: inner.live.clone(),
             capacity: inner.capacity,
             fails_after: None,
-            rotten: inner.rotten.clone(),
+            flipped: inner.flipped.clone(),
         };
-        left.read_again();
+        left.reload_cache();
         Self(Arc::new(Mutex::new(left)))
     }
 
-    /// The cache forgets what counts as written.
-    pub(crate) fn forget_cache(&self) {
+    /// Evicts the changes whose sync failed from the page cache.
+    pub(crate) fn evict_cache(&self) {
         let mut inner = self.inner();
-        let failed = fate(&inner.steps).failed;
+        let failed = sync_outcomes(&inner.steps).failed;
         let steps = std::mem::take(&mut inner.steps).into_iter().enumerate();
         inner.steps = steps
             .filter(|(at, _)| !failed.contains(at))
             .map(|(_, step)| step)
             .collect();
-        inner.read_again();
+        inner.reload_cache();
     }
 
-    /// Forgets how what is durable got there; a power cut cannot fall before that any more.
-    pub(crate) fn forget_synced(&self) {
+    /// Folds the durable steps into the base state. A power failure can then no longer precede them.
+    pub(crate) fn compact_steps(&self) {
         let inner = &mut *self.inner();
-        let synced = fate(&inner.steps).synced;
+        let synced = sync_outcomes(&inner.steps).synced;
         inner.base.files.resize(inner.live.files.len(), Vec::new());
         for (index, step) in std::mem::take(&mut inner.steps).into_iter().enumerate() {
             if synced.contains(&index) {
@@ -180,42 +179,42 @@ impl SimDisk {
         }
     }
 
-    /// Lets the change after the next `successes` fail, once.
+    /// Makes one operation fail after the next `successes` have succeeded.
     pub(crate) fn fail_after(&self, successes: usize) {
         self.inner().fails_after = Some(successes);
     }
 
-    pub fn set_capacity(&self, bytes: u64) {
+    pub(super) fn set_capacity(&self, bytes: u64) {
         self.inner().capacity = bytes;
     }
 
-    pub fn capacity(&self) -> u64 {
+    pub(super) fn capacity(&self) -> u64 {
         self.inner().capacity
     }
 
-    /// Bytes in files that have a name.
-    pub fn in_use(&self) -> u64 {
+    /// The total size of the files that are not unlinked.
+    pub(super) fn in_use(&self) -> u64 {
         self.inner().in_use()
     }
 
-    /// A read of this bit finds another one.
-    pub fn rot(&self, path: &Path, bit: usize) -> io::Result<()> {
+    /// Flips a bit for all reads.
+    pub(super) fn rot(&self, path: &Path, bit: usize) -> io::Result<()> {
         let mut inner = self.inner();
         let file = inner.live.file(path)?;
-        inner.rotten.insert((file, bit));
+        inner.flipped.insert((file, bit));
         Ok(())
     }
 
-    /// Everything reads as it was written again.
-    pub fn mend(&self) {
-        self.inner().rotten.clear();
+    /// Restores all flipped bits.
+    pub(super) fn mend(&self) {
+        self.inner().flipped.clear();
     }
 
-    /// All files below `folder`.
-    pub fn files(&self, folder: &Path) -> Vec<PathBuf> {
+    /// All files below `dir`.
+    pub(super) fn files(&self, dir: &Path) -> Vec<PathBuf> {
         let inner = self.inner();
         let names = inner.live.names.iter();
-        let files = names.filter(|(path, node)| path.starts_with(folder) && **node != Node::Folder);
+        let files = names.filter(|(path, node)| path.starts_with(dir) && **node != Node::Dir);
         files.map(|(path, _)| path.clone()).collect()
     }
 
@@ -238,8 +237,8 @@ impl Inner {
         Ok(())
     }
 
-    /// Fills the cache from the disk and what is still to be written there.
-    fn read_again(&mut self) {
+    /// Rebuilds the page cache from the base state and the recorded steps.
+    fn reload_cache(&mut self) {
         self.base.files.resize(self.live.files.len(), Vec::new());
         self.live = self.base.clone();
         self.steps.iter().for_each(|step| self.live.change(step));
@@ -254,10 +253,10 @@ impl Inner {
         self.capacity.saturating_sub(self.in_use())
     }
 
-    /// What a read of these bytes finds.
+    /// Reads a range, with its flipped bits.
     fn read(&self, file: usize, range: Range<usize>) -> Vec<u8> {
         let mut data = self.live.files[file][range.clone()].to_vec();
-        for (_, bit) in self.rotten.range((file, 8 * range.start)..(file, 8 * range.end)) {
+        for (_, bit) in self.flipped.range((file, 8 * range.start)..(file, 8 * range.end)) {
             data[bit / 8 - range.start] ^= 1 << (bit % 8);
         }
         data
@@ -266,26 +265,26 @@ impl Inner {
     fn write(&mut self, file: usize, offset: usize, data: Bytes) -> io::Result<()> {
         let fresh = 8 * offset..8 * (offset + data.len());
         self.step(Step::Write { file, offset, data })?;
-        self.rotten.retain(|(at, bit)| *at != file || !fresh.contains(bit));
+        self.flipped.retain(|(at, bit)| *at != file || !fresh.contains(bit));
         Ok(())
     }
 }
 
 impl Files for SimDisk {
-    fn create_folder(&self, path: &Path) -> io::Result<()> {
+    fn create_dir(&self, path: &Path) -> io::Result<()> {
         let mut inner = self.inner();
-        if inner.live.names.get(parent(path)) != Some(&Node::Folder) {
+        if inner.live.names.get(parent(path)) != Some(&Node::Dir) {
             return Err(io::ErrorKind::NotFound.into());
         }
         match inner.live.names.get(path) {
             Some(_) => Ok(()),
-            None => inner.step(Step::Name(Name::Made(path.to_owned(), Node::Folder))),
+            None => inner.step(Step::Entry(EntryChange::Created(path.to_owned(), Node::Dir))),
         }
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<String>> {
         let inner = self.inner();
-        if inner.live.names.get(path) != Some(&Node::Folder) {
+        if inner.live.names.get(path) != Some(&Node::Dir) {
             return Err(io::ErrorKind::NotFound.into());
         }
         let paths = inner.live.names.keys().filter(|name| name.parent() == Some(path));
@@ -301,7 +300,7 @@ impl Files for SimDisk {
             }
             let file = inner.live.files.len();
             inner.live.files.push(Vec::new());
-            inner.step(Step::Name(Name::Made(path.to_owned(), Node::File(file))))?;
+            inner.step(Step::Entry(EntryChange::Created(path.to_owned(), Node::File(file))))?;
         }
         let file = inner.live.file(path)?;
         Ok(Arc::new(SimFile {
@@ -313,7 +312,7 @@ impl Files for SimDisk {
     fn size(&self, path: &Path) -> io::Result<Option<u64>> {
         let inner = self.inner();
         let length = |node: &Node| match node {
-            Node::Folder => 0,
+            Node::Dir => 0,
             Node::File(file) => inner.live.files[*file].len() as u64,
         };
         Ok(inner.live.names.get(path).map(length))
@@ -322,7 +321,7 @@ impl Files for SimDisk {
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let mut inner = self.inner();
         let file = inner.live.file(from)?;
-        inner.step(Step::Name(Name::Moved(
+        inner.step(Step::Entry(EntryChange::Moved(
             from.to_owned(),
             to.to_owned(),
             Node::File(file),
@@ -332,11 +331,11 @@ impl Files for SimDisk {
     fn remove(&self, path: &Path) -> io::Result<()> {
         let mut inner = self.inner();
         inner.live.file(path)?;
-        inner.step(Step::Name(Name::Gone(path.to_owned())))
+        inner.step(Step::Entry(EntryChange::Removed(path.to_owned())))
     }
 
-    fn sync_folder(&self, path: &Path) -> io::Result<()> {
-        self.inner().step(Step::SyncFolder(path.to_owned()))
+    fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        self.inner().step(Step::SyncDir(path.to_owned()))
     }
 
     fn free_bytes(&self, _: &Path) -> io::Result<u64> {
@@ -361,11 +360,11 @@ impl FileHandle for SimFile {
         let mut inner = self.disk.inner();
         let offset = index(offset)?;
         let grows = (offset + data.len()).saturating_sub(inner.live.files[self.file].len());
-        let lacking = (grows as u64).saturating_sub(inner.free());
-        // What fits is written.
-        let fits = data.len() - index(lacking)?;
+        let shortfall = (grows as u64).saturating_sub(inner.free());
+        // Write as much as fits.
+        let fits = data.len() - index(shortfall)?;
         inner.write(self.file, offset, Bytes::copy_from_slice(&data[..fits]))?;
-        if lacking > 0 {
+        if shortfall > 0 {
             return Err(io::ErrorKind::StorageFull.into());
         }
         Ok(())
@@ -409,12 +408,12 @@ mod tests {
     }
 
     #[test]
-    fn only_what_was_synced_survives_every_loss() {
+    fn only_synced_changes_survive_every_kind_of_loss() {
         let disk = SimDisk::new();
         let file = disk.open(Path::new("/kept"), OpenFor::Create).unwrap();
         file.write_at(0, b"old").unwrap();
         file.sync_data().unwrap();
-        disk.sync_folder(Path::new("/")).unwrap();
+        disk.sync_dir(Path::new("/")).unwrap();
         file.write_at(0, b"new").unwrap();
         disk.open(Path::new("/lost"), OpenFor::Create).unwrap();
         for _ in 0..2 {
@@ -425,27 +424,27 @@ mod tests {
             assert_eq!(after(Loss::Data, "/lost").unwrap(), b"");
             assert_eq!(after(Loss::Data, "/kept").unwrap(), b"old");
             assert_eq!(after(Loss::Names, "/kept").unwrap(), b"new");
-            disk.forget_synced();
-            assert_eq!(disk.steps(), 2, "what is not synced is remembered");
+            disk.compact_steps();
+            assert_eq!(disk.steps(), 2, "unsynced steps are not compacted");
         }
     }
 
     #[test]
-    fn a_failed_sync_is_not_made_good_by_the_next() {
+    fn later_sync_does_not_persist_data_of_failed_sync() {
         let disk = SimDisk::new();
         let file = disk.open(Path::new("/file"), OpenFor::Create).unwrap();
-        disk.sync_folder(Path::new("/")).unwrap();
+        disk.sync_dir(Path::new("/")).unwrap();
         file.write_at(0, b"x").unwrap();
         disk.fail_after(0);
         file.sync_data().unwrap_err();
         file.sync_data().unwrap();
-        disk.forget_synced();
+        disk.compact_steps();
         let left = disk.after_power_cut(disk.steps(), Loss::Everything, 1);
         assert_eq!(content(&left, "/file").unwrap(), b"");
     }
 
     #[test]
-    fn a_bit_stays_rotten_until_it_is_written_again() {
+    fn flipped_bit_persists_until_overwritten() {
         let disk = SimDisk::new();
         let path = Path::new("/file");
         let file = disk.open(path, OpenFor::Create).unwrap();

@@ -1,11 +1,11 @@
-//! Rows in memory: the twin that the simulation runs on.
+//! An in-memory row store for the simulator.
 //!
-//! It is the real store, from the table of dirty rows to the bytes of the commit log, on a disk in memory. What
-//! [`crate::DiskRows`] has threads for are tasks of the environment here, which take virtual time drawn from its
-//! randomness, or nothing happens but when the test says so. A [`MemoryDisk`] is what outlives a crash, with all that a
-//! power cut may leave of a write; opening it again is the restart.
+//! It runs the real engine, including the encoding of the commit log, on a simulated disk. The threads of
+//! [`crate::DiskRows`] are replaced either by tasks that take random amounts of virtual time, or by explicit calls from
+//! the test. A [`MemoryDisk`] survives a crash, including any partial writes, and opening it again simulates the
+//! restart.
 
-pub mod blocks;
+pub(crate) mod blocks;
 
 mod damage;
 mod disk;
@@ -19,9 +19,9 @@ use bytes::Bytes;
 use tokio::sync::Notify;
 use trellis_env::{Boxed, Env};
 
-use crate::engine::{Opened, Step};
-use crate::folder::OpenError;
-use crate::rows::{Batch, Position, Room, Rows, RowsError, Taking, Verification, Versioned};
+use crate::data_dir::OpenError;
+use crate::engine::{OpenReport, Step};
+use crate::rows::{Batch, Position, Rows, RowsError, SpaceClass, Verification, Versioned, WriteAdmission};
 pub use damage::{FileDamage, StoreFile};
 pub use disk::MemoryDisk;
 use disk::Process;
@@ -31,13 +31,13 @@ pub(crate) use {
     power_loss::{LOSSES, Loss},
 };
 
-/// How often a full disk is looked at by those who wait for room.
-const LOOK_AGAIN: Duration = Duration::from_millis(200);
+/// The interval at which a stalled writer retries.
+const STALL_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// When batches become durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Flush {
-    /// In a flush that begins when there is something and takes a time between these.
+    /// Automatically, in a flush that starts when there is data and takes a random time within these bounds.
     After {
         /// The shortest time.
         least: Duration,
@@ -61,16 +61,16 @@ struct Store {
     to_clean: Notify,
 }
 
-/// How long each step takes.
+/// The bounds on the duration of each step.
 #[derive(Clone, Copy)]
-struct Pace {
+struct Latency {
     least: Duration,
     most: Duration,
 }
 
 impl MemoryRows {
-    /// Starts a store on what `disk` holds; ends the one that used it before, as a crash would.
-    pub fn open(disk: &MemoryDisk, env: Env, flush: Flush) -> Result<(Self, Opened), OpenError> {
+    /// Starts a store on `disk`. Any store that is still using it crashes first.
+    pub fn open(disk: &MemoryDisk, env: Env, flush: Flush) -> Result<(Self, OpenReport), OpenError> {
         let (process, opened) = disk.open(env.random.clone())?;
         let store = Arc::new(Store {
             disk: disk.clone(),
@@ -81,15 +81,15 @@ impl MemoryRows {
             to_clean: Notify::new(),
         });
         if let Flush::After { least, most } = flush {
-            let (pace, spawner) = (Pace { least, most }, &store.env.spawner);
-            spawner.spawn("rows-write", Box::pin(store.clone().write(pace)));
-            spawner.spawn("rows-settle", Box::pin(store.clone().settle(pace)));
-            spawner.spawn("rows-clean", Box::pin(store.clone().clean(pace)));
+            let (latency, spawner) = (Latency { least, most }, &store.env.spawner);
+            spawner.spawn("rows-write", Box::pin(store.clone().write(latency)));
+            spawner.spawn("rows-settle", Box::pin(store.clone().settle(latency)));
+            spawner.spawn("rows-clean", Box::pin(store.clone().clean(latency)));
         }
         Ok((Self(store), opened))
     }
 
-    /// Makes everything applied durable now, and does all else that there is to do.
+    /// Makes all applied batches durable, and finishes all background work.
     pub fn flush(&self) {
         let Store { disk, process, .. } = &*self.0;
         let engine = &process.engine;
@@ -100,7 +100,7 @@ impl MemoryRows {
         while [write(), engine.settle_step(), engine.clean_step()].contains(&Step::Worked) {}
     }
 
-    /// Makes everything durable and refuses the rest, as an orderly stop does.
+    /// Shuts down cleanly: makes all applied batches durable, and rejects new ones.
     pub fn close(&self) -> Result<(), RowsError> {
         self.flush();
         self.0.process.engine.begin_close();
@@ -109,41 +109,41 @@ impl MemoryRows {
 }
 
 impl Store {
-    /// One group after the other. What comes while one is written waits for the next.
-    async fn write(self: Arc<Self>, pace: Pace) {
+    /// Writes one group at a time. Batches that arrive during a write join the next group.
+    async fn write(self: Arc<Self>, latency: Latency) {
         loop {
             self.to_write.notified().await;
             while self.process.begin_write() {
-                self.env.clock.sleep(self.between(pace)).await;
+                self.env.clock.sleep(self.between(latency)).await;
                 if self.disk.end_write(&self.process) == Step::Stalled {
-                    self.env.clock.sleep(LOOK_AGAIN).await;
+                    self.env.clock.sleep(STALL_RETRY_INTERVAL).await;
                 }
                 self.to_settle.notify_one();
             }
         }
     }
 
-    async fn settle(self: Arc<Self>, pace: Pace) {
+    async fn settle(self: Arc<Self>, latency: Latency) {
         loop {
             self.to_settle.notified().await;
-            self.env.clock.sleep(self.between(pace)).await;
+            self.env.clock.sleep(self.between(latency)).await;
             while self.process.engine.settle_step() == Step::Worked {
                 self.to_clean.notify_one();
             }
         }
     }
 
-    async fn clean(self: Arc<Self>, pace: Pace) {
+    async fn clean(self: Arc<Self>, latency: Latency) {
         loop {
             self.to_clean.notified().await;
             while self.process.engine.clean_step() == Step::Worked {
                 self.to_write.notify_one();
-                self.env.clock.sleep(self.between(pace)).await;
+                self.env.clock.sleep(self.between(latency)).await;
             }
         }
     }
 
-    fn between(&self, Pace { least, most }: Pace) -> Duration {
+    fn between(&self, Latency { least, most }: Latency) -> Duration {
         let width = u64::try_from(most.saturating_sub(least).as_nanos()).unwrap_or(u64::MAX - 1);
         least + Duration::from_nanos(self.env.random_u64() % (width + 1))
     }
@@ -163,11 +163,11 @@ impl Rows for MemoryRows {
     }
 
     fn apply(&self, batch: Batch) -> Result<Position, RowsError> {
-        self.apply_within(batch, Room::New)
+        self.apply_within(batch, SpaceClass::New)
     }
 
-    fn apply_within(&self, batch: Batch, room: Room) -> Result<Position, RowsError> {
-        let position = self.0.process.engine.apply_within(batch, room)?;
+    fn apply_within(&self, batch: Batch, class: SpaceClass) -> Result<Position, RowsError> {
+        let position = self.0.process.engine.apply_within(batch, class)?;
         self.0.to_write.notify_one();
         Ok(position)
     }
@@ -180,7 +180,7 @@ impl Rows for MemoryRows {
         self.0.process.engine.durable_so_far()
     }
 
-    fn taking(&self) -> Taking {
+    fn taking(&self) -> WriteAdmission {
         self.0.process.engine.taking()
     }
 

@@ -1,4 +1,4 @@
-//! What is left of the steps of a disk when the power goes.
+//! Determines which steps of a simulated disk survive a power failure.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -11,21 +11,21 @@ use crate::files::parent;
 
 const SECTOR_BYTES: usize = 512;
 
-/// What of the unsynced is lost when the power goes.
+/// Which unsynced changes a power failure loses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Loss {
-    /// Nothing: the kernel had written everything by itself.
+    /// None, because the kernel had already written them.
     Nothing,
     Everything,
-    /// The data; names are there. New files are empty.
+    /// File contents, but not directory entries. New files are empty.
     Data,
-    /// The names; new files are missing, removed ones back.
+    /// Directory entries. New files are missing, and removed files reappear.
     Names,
     /// The newest writes of each file.
     Suffix,
-    /// The newest writes of each file, and of the newest that was made some sectors.
+    /// The newest writes of each file, except for some sectors of the first lost write.
     Torn,
-    /// Each sector and each name by the toss of a coin.
+    /// Each sector and each directory entry, with a probability of one half.
     Scattered,
 }
 
@@ -41,72 +41,72 @@ pub(crate) const LOSSES: [Loss; 7] = [
 
 #[derive(Debug, Clone)]
 pub(crate) enum Step {
-    Name(Name),
+    Entry(EntryChange),
     Write { file: usize, offset: usize, data: Bytes },
     Resize { file: usize, bytes: usize },
     Sync { file: usize },
     FailedSync { file: usize },
-    SyncFolder(PathBuf),
-    FailedSyncFolder(PathBuf),
+    SyncDir(PathBuf),
+    FailedSyncDir(PathBuf),
 }
 
 impl Step {
-    /// Whether it says no more than that earlier changes are on disk.
+    /// Whether the step is a successful sync.
     pub(super) fn is_success(&self) -> bool {
-        matches!(self, Self::Sync { .. } | Self::SyncFolder(_))
+        matches!(self, Self::Sync { .. } | Self::SyncDir(_))
     }
 
-    /// What is left behind when this fails.
-    pub fn failed(self) -> Option<Self> {
+    /// The step to record if this one fails.
+    pub(super) fn failed(self) -> Option<Self> {
         match self {
             Self::Sync { file } => Some(Self::FailedSync { file }),
-            Self::SyncFolder(folder) => Some(Self::FailedSyncFolder(folder)),
-            Self::Name(_)
+            Self::SyncDir(dir) => Some(Self::FailedSyncDir(dir)),
+            Self::Entry(_)
             | Self::Write { .. }
             | Self::Resize { .. }
             | Self::FailedSync { .. }
-            | Self::FailedSyncFolder(_) => None,
+            | Self::FailedSyncDir(_) => None,
         }
     }
 
     /// The file whose content or length it changes.
-    pub fn written(&self) -> Option<usize> {
+    pub(super) fn written(&self) -> Option<usize> {
         match self {
             Self::Write { file, .. } | Self::Resize { file, .. } => Some(*file),
-            Self::Name(_)
+            Self::Entry(_)
             | Self::Sync { .. }
             | Self::FailedSync { .. }
-            | Self::SyncFolder(_)
-            | Self::FailedSyncFolder(_) => None,
+            | Self::SyncDir(_)
+            | Self::FailedSyncDir(_) => None,
         }
     }
 }
 
 #[derive(Debug, Clone)]
-pub(crate) enum Name {
-    Made(PathBuf, Node),
+pub(crate) enum EntryChange {
+    Created(PathBuf, Node),
     Moved(PathBuf, PathBuf, Node),
-    Gone(PathBuf),
+    Removed(PathBuf),
 }
 
-impl Name {
-    /// Whether the folder has another name in it since, or another content under it.
-    fn is_in(&self, folder: &Path) -> bool {
+impl EntryChange {
+    /// Whether the change adds, replaces or removes an entry of the directory, other than as the source of a rename.
+    fn is_in(&self, dir: &Path) -> bool {
         match self {
-            Self::Made(path, _) | Self::Moved(_, path, _) | Self::Gone(path) => parent(path) == folder,
+            Self::Created(path, _) | Self::Moved(_, path, _) | Self::Removed(path) => parent(path) == dir,
         }
     }
 
-    /// Whether a sync of this folder brings it to the disk. A move is one change of both folders: with a journal, neither is
-    /// written without the other.
-    fn is_synced_with(&self, folder: &Path) -> bool {
-        self.is_in(folder) || matches!(self, Self::Moved(from, _, _) if parent(from) == folder)
+    /// Whether a sync of this directory makes the change durable. In a journalling file system, a rename changes both
+    /// directories atomically.
+    fn is_synced_with(&self, dir: &Path) -> bool {
+        self.is_in(dir) || matches!(self, Self::Moved(from, _, _) if parent(from) == dir)
     }
 }
 
-/// The steps whose effect is found after a power cut, writes and names each in their order.
-pub(crate) fn keeps(steps: &[Step], loss: Loss, random: &mut Rng) -> Vec<Step> {
-    let synced = fate(steps).synced;
+/// The steps that survive a power failure, in their original order.
+pub(crate) fn surviving_steps(steps: &[Step], loss: Loss, random: &mut Rng) -> Vec<Step> {
+    let synced = sync_outcomes(steps).synced;
     let mut kept = Vec::new();
     let mut cut_files = BTreeSet::new();
     for (index, step) in steps.iter().enumerate() {
@@ -115,7 +115,7 @@ pub(crate) fn keeps(steps: &[Step], loss: Loss, random: &mut Rng) -> Vec<Step> {
             continue;
         }
         match step {
-            Step::Name(_) => match loss {
+            Step::Entry(_) => match loss {
                 Loss::Nothing | Loss::Data | Loss::Suffix | Loss::Torn => kept.push(step.clone()),
                 Loss::Everything | Loss::Names => {}
                 Loss::Scattered => kept.extend(random.bool().then(|| step.clone())),
@@ -139,57 +139,61 @@ pub(crate) fn keeps(steps: &[Step], loss: Loss, random: &mut Rng) -> Vec<Step> {
                 }
                 Loss::Scattered => kept.extend(sectors(step, random)),
             },
-            Step::Sync { .. } | Step::FailedSync { .. } | Step::SyncFolder(_) | Step::FailedSyncFolder(_) => {}
+            Step::Sync { .. } | Step::FailedSync { .. } | Step::SyncDir(_) | Step::FailedSyncDir(_) => {}
         }
     }
     kept
 }
 
-/// What became of steps for certain; of all others, anything may be on the disk.
+/// The indices of the steps that a sync has covered. Any other step may or may not be on disk.
 #[derive(Default)]
-pub(super) struct Fate {
-    /// They are on the disk.
+pub(super) struct SyncOutcomes {
+    /// The durable steps.
     pub synced: BTreeSet<usize>,
-    /// They count as written, and no later sync writes them.
+    /// The steps whose sync failed, and which the kernel no longer considers dirty.
     pub failed: BTreeSet<usize>,
 }
 
-/// How far syncs brought the steps.
+/// Determines which steps were covered by successful and by failed syncs.
 ///
-/// How a file system goes on with a file whose writes failed is its own affair, so nothing that is written to such a file
-/// later is certain either. A folder is written whole, but only if it changed.
-pub(super) fn fate(steps: &[Step]) -> Fate {
-    let (mut fate, mut failed_files) = (Fate::default(), BTreeSet::new());
+/// File systems differ in how they treat a file after a failed sync, so no later write to that file is assumed to be
+/// durable. A directory is written in full, but only if it has changed.
+pub(super) fn sync_outcomes(steps: &[Step]) -> SyncOutcomes {
+    let (mut sync_outcomes, mut failed_files) = (SyncOutcomes::default(), BTreeSet::new());
     let mut unsynced: Vec<usize> = Vec::new();
     let is_written = |at: usize, file: usize| steps[at].written() == Some(file);
-    let is_in = |at: usize, folder: &Path| matches!(&steps[at], Step::Name(name) if name.is_in(folder));
+    let is_in = |at: usize, dir: &Path| matches!(&steps[at], Step::Entry(name) if name.is_in(dir));
     for (index, step) in steps.iter().enumerate() {
         match step {
-            Step::Name(_) | Step::Resize { .. } | Step::Write { .. } => unsynced.push(index),
+            Step::Entry(_) | Step::Resize { .. } | Step::Write { .. } => unsynced.push(index),
             Step::Sync { file } | Step::FailedSync { file } => {
                 if matches!(step, Step::FailedSync { .. }) {
                     failed_files.insert(*file);
                 }
                 let written = unsynced.extract_if(.., |at| is_written(*at, *file));
                 match failed_files.contains(file) {
-                    true => fate.failed.extend(written),
-                    false => fate.synced.extend(written),
+                    true => sync_outcomes.failed.extend(written),
+                    false => sync_outcomes.synced.extend(written),
                 }
             }
-            Step::SyncFolder(folder) => {
-                if unsynced.iter().any(|at| is_in(*at, folder)) {
-                    fate.synced.extend(fate.failed.extract_if(.., |at| is_in(*at, folder)));
+            Step::SyncDir(dir) => {
+                if unsynced.iter().any(|at| is_in(*at, dir)) {
+                    sync_outcomes
+                        .synced
+                        .extend(sync_outcomes.failed.extract_if(.., |at| is_in(*at, dir)));
                 }
-                let with = |at: &mut usize| matches!(&steps[*at], Step::Name(name) if name.is_synced_with(folder));
-                fate.synced.extend(unsynced.extract_if(.., with));
+                let with = |at: &mut usize| matches!(&steps[*at], Step::Entry(name) if name.is_synced_with(dir));
+                sync_outcomes.synced.extend(unsynced.extract_if(.., with));
             }
-            Step::FailedSyncFolder(folder) => fate.failed.extend(unsynced.extract_if(.., |at| is_in(*at, folder))),
+            Step::FailedSyncDir(dir) => sync_outcomes
+                .failed
+                .extend(unsynced.extract_if(.., |at| is_in(*at, dir))),
         }
     }
-    fate
+    sync_outcomes
 }
 
-/// Some sectors of a write; a resize happens or not.
+/// A random subset of the sectors of a write. A resize survives with a probability of one half.
 fn sectors(step: &Step, random: &mut Rng) -> Vec<Step> {
     let Step::Write { file, offset, data } = step else {
         return if random.bool() { vec![step.clone()] } else { Vec::new() };

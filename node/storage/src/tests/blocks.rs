@@ -1,4 +1,4 @@
-//! What every block store owes.
+//! The conformance tests for block stores.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -16,16 +16,16 @@ use crate::{
     DataFolder, MemoryBlockDisk, MemoryBlocks, Urgency,
 };
 
-/// A block store and a way to make it rot.
+/// A block store that can be corrupted and crashed.
 trait Subject {
     fn blocks(&self) -> &dyn Blocks;
     fn rot(&self, name: BlockName);
     fn crash(&mut self);
 }
 
-struct Twin(MemoryBlockDisk, MemoryBlocks);
+struct InMemory(MemoryBlockDisk, MemoryBlocks);
 
-impl Twin {
+impl InMemory {
     fn new() -> Self {
         let disk = MemoryBlockDisk::new();
         let blocks = MemoryBlocks::open(&disk, env(), Duration::ZERO);
@@ -33,7 +33,7 @@ impl Twin {
     }
 }
 
-impl Subject for Twin {
+impl Subject for InMemory {
     fn blocks(&self) -> &dyn Blocks {
         &self.1
     }
@@ -54,21 +54,21 @@ struct OnDisk {
 }
 
 impl OnDisk {
-    /// In the data folder.
+    /// A store in the default block directory.
     fn new() -> Self {
         Self::with(tempfile::tempdir().unwrap(), Vec::new())
     }
 
-    /// In folders of their own, and compressed.
+    /// A compressed store in three separate directories.
     fn on_three_disks() -> Self {
         let home = tempfile::tempdir().unwrap();
-        let folder = |(name, tebibytes): (&str, u64)| {
+        let dir = |(name, tebibytes): (&str, u64)| {
             let path = home.path().join(name);
             fs::create_dir(&path).unwrap();
             let capacity = Capacity(tebibytes << 40);
             BlockFolderConfig { path, capacity }
         };
-        let folders = [("one", 1), ("two", 2), ("three", 3)].map(folder);
+        let folders = [("one", 1), ("two", 2), ("three", 3)].map(dir);
         let mut subject = Self::with(home, folders.into());
         subject.setup.config.compression = Compression::Zstd;
         subject.crash();
@@ -93,8 +93,8 @@ impl OnDisk {
         let text = name.to_string();
         let leaf: PathBuf = [&text[..2], &text[2..3]].iter().collect();
         let own = self.home.path().join("blocks");
-        let folders = self.setup.folders.iter().map(|folder| folder.path.clone()).chain([own]);
-        let leaves = folders.map(|folder| folder.join(&leaf));
+        let folders = self.setup.folders.iter().map(|dir| dir.path.clone()).chain([own]);
+        let leaves = folders.map(|dir| dir.join(&leaf));
         let mut files = leaves.flat_map(|leaf| [leaf.join(&text), leaf.join(format!("{text}.zst"))]);
         files.find(|file| file.exists()).unwrap()
     }
@@ -116,19 +116,19 @@ impl Subject for OnDisk {
 
     fn crash(&mut self) {
         self.open = None;
-        let folder = DataFolder::open(self.home.path()).unwrap();
-        let blocks = BlockFiles::open(&folder, &self.setup, env().random.as_ref()).unwrap();
-        self.open = Some((folder, blocks));
+        let dir = DataFolder::open(self.home.path()).unwrap();
+        let blocks = BlockFiles::open(&dir, &self.setup, env().random.as_ref()).unwrap();
+        self.open = Some((dir, blocks));
     }
 }
 
 fn every_subject(suite: impl Fn(&mut dyn Subject)) {
-    suite(&mut Twin::new());
+    suite(&mut InMemory::new());
     suite(&mut OnDisk::new());
     suite(&mut OnDisk::on_three_disks());
 }
 
-/// One in three is long enough to be compressed where that is done.
+/// A test block. Every third one is long enough to be compressed.
 pub(crate) fn block(number: u64) -> Block {
     let times = if number.is_multiple_of(3) {
         1000
@@ -139,7 +139,7 @@ pub(crate) fn block(number: u64) -> Block {
 }
 
 #[test]
-fn names_are_blake2b_256() {
+fn block_hash_is_blake2b_256() {
     // `printf abc | b2sum -l 256`
     let name = "bddd813c634239723171ef3fee98579b94964e3bb1cb3e427262c8c068d52319";
     assert_eq!(BlockName::of(b"abc").to_string(), name);
@@ -150,7 +150,7 @@ fn names_are_blake2b_256() {
 }
 
 #[test]
-fn a_block_stored_is_found_after_a_crash_and_stays_away_when_removed() {
+fn puts_and_removals_survive_crash() {
     every_subject(|subject| {
         let (one, two) = (block(1), block(2));
         block_on(async {
@@ -186,7 +186,7 @@ fn a_block_stored_is_found_after_a_crash_and_stays_away_when_removed() {
 }
 
 #[test]
-fn blocks_of_every_size_and_none_larger() {
+fn blocks_are_accepted_only_up_to_maximum_size() {
     every_subject(|subject| {
         block_on(async {
             for size in [0, 1, 65_536, BLOCK_MAX_BYTES] {
@@ -205,7 +205,7 @@ fn blocks_of_every_size_and_none_larger() {
 }
 
 #[test]
-fn data_that_are_not_what_their_name_says_are_not_stored() {
+fn block_with_wrong_hash_is_rejected() {
     every_subject(|subject| {
         let name = block(1).name();
         block_on(async {
@@ -217,7 +217,7 @@ fn data_that_are_not_what_their_name_says_are_not_stored() {
 }
 
 #[test]
-fn a_rotten_block_is_put_aside_and_can_be_stored_again() {
+fn corrupt_block_is_quarantined_and_can_be_stored_again() {
     every_subject(|subject| {
         for round in 0..2 {
             for block in [block(1), Block::named(Bytes::new())] {
@@ -242,7 +242,7 @@ fn a_rotten_block_is_put_aside_and_can_be_stored_again() {
 }
 
 #[test]
-fn storing_a_rotten_block_again_heals_it() {
+fn storing_corrupt_block_again_repairs_it() {
     every_subject(|subject| {
         for block in [block(1), Block::named(Bytes::new())] {
             block_on(subject.blocks().put(block.clone())).unwrap();
@@ -256,7 +256,7 @@ fn storing_a_rotten_block_again_heals_it() {
 }
 
 #[test]
-fn lists_are_pages_in_order() {
+fn listing_returns_sorted_pages() {
     every_subject(|subject| {
         let mut names: Vec<BlockName> = (0..60).map(|number| block(number).name()).collect();
         names.sort();
@@ -278,13 +278,13 @@ fn lists_are_pages_in_order() {
 }
 
 #[test]
-fn many_puts_at_once_are_all_stored() {
+fn concurrent_puts_are_all_stored() {
     every_subject(|subject| {
         block_on(async {
             let mut puts: Vec<_> = (0..200)
                 .map(|number| subject.blocks().put(block(number % 150)))
                 .collect();
-            // Polled together, so that they meet in the pool.
+            // Poll all puts together, so that they run concurrently in the pool.
             std::future::poll_fn(|context| {
                 puts.retain_mut(|put| match put.as_mut().poll(context) {
                     std::task::Poll::Ready(done) => done.map(|()| false).unwrap(),
@@ -310,7 +310,7 @@ fn many_puts_at_once_are_all_stored() {
 }
 
 #[test]
-fn what_a_crash_left_half_written_is_removed() {
+fn partial_files_are_removed_or_replaced() {
     let mut subject = OnDisk::new();
     let left = subject.home.path().join("blocks/incoming/half");
     fs::write(&left, b"half").unwrap();
@@ -323,15 +323,15 @@ fn what_a_crash_left_half_written_is_removed() {
     assert_eq!(
         block_on(subject.blocks().get(cut.name())).unwrap().as_ref(),
         Some(cut.data()),
-        "cut files are replaced"
+        "truncated files are replaced"
     );
     let kept = fs::read_dir(subject.home.path().join("blocks/damaged")).unwrap();
     let kept: Vec<_> = kept.map(|entry| fs::read(entry.unwrap().path()).unwrap()).collect();
-    assert_eq!(kept, [b"cut"], "and kept for an operator who wants to know why");
+    assert_eq!(kept, [b"cut"], "the truncated file is kept for inspection");
 }
 
 #[derive(Debug, Clone)]
-enum Act {
+enum Action {
     Put(u64),
     Get(u64),
     Remove(u64),
@@ -339,36 +339,36 @@ enum Act {
     Crash,
 }
 
-fn act() -> impl Strategy<Value = Act> {
+fn action() -> impl Strategy<Value = Action> {
     prop_oneof![
-        4 => (0..10u64).prop_map(Act::Put),
-        3 => (0..10u64).prop_map(Act::Get),
-        2 => (0..10u64).prop_map(Act::Remove),
-        2 => (0..10u64, 0..12usize).prop_map(|(after, limit)| Act::List(after, limit)),
-        1 => Just(Act::Crash),
+        4 => (0..10u64).prop_map(Action::Put),
+        3 => (0..10u64).prop_map(Action::Get),
+        2 => (0..10u64).prop_map(Action::Remove),
+        2 => (0..10u64, 0..12usize).prop_map(|(after, limit)| Action::List(after, limit)),
+        1 => Just(Action::Crash),
     ]
 }
 
-fn check(subject: &mut dyn Subject, acts: &[Act]) {
+fn check(subject: &mut dyn Subject, actions: &[Action]) {
     let mut model: BTreeMap<BlockName, Bytes> = BTreeMap::new();
-    for act in acts {
-        match *act {
-            Act::Put(number) => {
+    for action in actions {
+        match *action {
+            Action::Put(number) => {
                 let block = block(number);
                 model.insert(block.name(), block.data().clone());
                 block_on(subject.blocks().put(block)).unwrap();
             }
-            Act::Get(number) => {
+            Action::Get(number) => {
                 let name = block(number).name();
                 assert_eq!(block_on(subject.blocks().get(name)).unwrap().as_ref(), model.get(&name));
                 assert_eq!(block_on(subject.blocks().has(name)).unwrap(), model.contains_key(&name));
             }
-            Act::Remove(number) => {
+            Action::Remove(number) => {
                 let name = block(number).name();
                 model.remove(&name);
                 block_on(subject.blocks().remove(name)).unwrap();
             }
-            Act::List(after, limit) => {
+            Action::List(after, limit) => {
                 let after = block(after).name();
                 let expected: Vec<_> = model
                     .keys()
@@ -381,7 +381,7 @@ fn check(subject: &mut dyn Subject, acts: &[Act]) {
                     expected
                 );
             }
-            Act::Crash => subject.crash(),
+            Action::Crash => subject.crash(),
         }
     }
 }
@@ -390,13 +390,13 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]
 
     #[test]
-    fn the_twin_is_the_model(acts in prop::collection::vec(act(), 1..40)) {
-        check(&mut Twin::new(), &acts);
+    fn memory_store_matches_model(actions in prop::collection::vec(action(), 1..40)) {
+        check(&mut InMemory::new(), &actions);
     }
 
     #[test]
-    fn the_files_are_the_model(acts in prop::collection::vec(act(), 1..25)) {
-        check(&mut OnDisk::new(), &acts);
+    fn disk_store_matches_model(actions in prop::collection::vec(action(), 1..25)) {
+        check(&mut OnDisk::new(), &actions);
     }
 }
 
@@ -404,7 +404,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 8, ..ProptestConfig::default() })]
 
     #[test]
-    fn the_files_on_several_disks_are_the_model(acts in prop::collection::vec(act(), 1..25)) {
-        check(&mut OnDisk::on_three_disks(), &acts);
+    fn multi_disk_store_matches_model(actions in prop::collection::vec(action(), 1..25)) {
+        check(&mut OnDisk::on_three_disks(), &actions);
     }
 }

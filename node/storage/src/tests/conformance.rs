@@ -1,16 +1,16 @@
-//! What every row store owes, checked on the real store and on its twin, the same engine over a simulated disk.
+//! The conformance tests for row stores, run on real files and on a simulated disk.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use proptest::prelude::*;
 
-use super::subjects::{OnDisk, Subject, Twin, small};
+use super::subjects::{InMemory, OnDisk, Subject, small};
 use super::{apply_to, block_on, put, remove};
 use crate::{BATCH_MAX_BYTES, Batch, Change, Position, RowsError};
 
 fn every_subject(suite: impl Fn(&mut dyn Subject)) {
-    suite(&mut Twin::new(1));
+    suite(&mut InMemory::new(1));
     suite(&mut OnDisk::new(small()));
 }
 
@@ -36,10 +36,10 @@ fn a_batch_is_visible_at_once_and_durable_after_its_flush() {
 }
 
 #[test]
-fn what_is_not_durable_says_so_until_it_is() {
+fn reads_return_position_of_change_until_it_is_durable() {
     every_subject(|subject| {
         let put_at = subject.rows().apply(vec![put("a", "1")]).unwrap();
-        if subject.flushes_by_hand() {
+        if subject.flushes_manually() {
             assert_eq!(subject.rows().get(b"a").unwrap().written_at, put_at);
         }
         subject.flush();
@@ -49,7 +49,7 @@ fn what_is_not_durable_says_so_until_it_is() {
         let absent = subject.rows().get(b"a").unwrap();
         let empty = subject.rows().scan(b"", b"z", 10).unwrap();
         assert_eq!((absent.value, empty.value.len()), (None, 0));
-        if subject.flushes_by_hand() {
+        if subject.flushes_manually() {
             assert_eq!(
                 (absent.written_at, empty.written_at),
                 (removed_at, removed_at),
@@ -97,7 +97,7 @@ fn scans_are_ordered_bounded_and_exclusive_at_the_end() {
 }
 
 #[test]
-fn values_of_every_size_come_back() {
+fn values_of_every_size_round_trip() {
     every_subject(|subject| {
         let sizes = [0, 1, 511, 512, 513, 4096, 65_536, 300_000];
         for size in sizes {
@@ -106,15 +106,15 @@ fn values_of_every_size_come_back() {
                 .apply(vec![put(format!("{size:07}"), vec![7; size])])
                 .unwrap();
         }
-        for look in 0..3 {
+        for round in 0..3 {
             let rows = subject.rows().scan(b"", b"9", 100).unwrap().value;
             assert_eq!(
                 rows.iter().map(|(_, value)| value.len()).collect::<Vec<_>>(),
                 sizes,
-                "look {look}"
+                "round {round}"
             );
             subject.flush();
-            if look == 1 {
+            if round == 1 {
                 subject.restart();
             }
         }
@@ -122,10 +122,10 @@ fn values_of_every_size_come_back() {
 }
 
 #[test]
-fn a_batch_too_large_is_refused_and_the_store_goes_on() {
+fn oversized_batch_is_rejected_and_store_stays_open() {
     every_subject(|subject| {
-        let refused = subject.rows().apply(vec![put("a", vec![0; BATCH_MAX_BYTES])]);
-        assert!(matches!(refused, Err(RowsError::TooLarge { .. })));
+        let rejection = subject.rows().apply(vec![put("a", vec![0; BATCH_MAX_BYTES])]);
+        assert!(matches!(rejection, Err(RowsError::TooLarge { .. })));
         assert_eq!(value(subject, "a"), None);
         subject.rows().apply(vec![put("a", "1")]).unwrap();
         assert_eq!(value(subject, "a").unwrap(), "1");
@@ -149,7 +149,7 @@ fn counters_rise_with_every_start_and_every_commit() {
 }
 
 #[derive(Debug, Clone)]
-enum Act {
+enum Action {
     Apply(Batch),
     Get(u8),
     Scan(u8, u8, usize),
@@ -171,25 +171,25 @@ fn change() -> impl Strategy<Value = (Bytes, Change)> {
     )
 }
 
-fn act() -> impl Strategy<Value = Act> {
+fn action() -> impl Strategy<Value = Action> {
     prop_oneof![
-        8 => prop::collection::vec(change(), 0..5).prop_map(Act::Apply),
-        4 => any::<u8>().prop_map(Act::Get),
-        4 => (any::<u8>(), any::<u8>(), 0..15usize).prop_map(|(from, to, limit)| Act::Scan(from, to, limit)),
-        4 => Just(Act::Flush),
-        1 => Just(Act::Crash),
-        1 => Just(Act::Restart),
+        8 => prop::collection::vec(change(), 0..5).prop_map(Action::Apply),
+        4 => any::<u8>().prop_map(Action::Get),
+        4 => (any::<u8>(), any::<u8>(), 0..15usize).prop_map(|(from, to, limit)| Action::Scan(from, to, limit)),
+        4 => Just(Action::Flush),
+        1 => Just(Action::Crash),
+        1 => Just(Action::Restart),
     ]
 }
 
 type State = BTreeMap<Bytes, Bytes>;
 
-/// The store as a map, and as the maps that a crash may bring back.
+/// A reference model: the current map, and the earlier maps that a crash may restore.
 #[derive(Default)]
 struct Model {
-    /// After each batch since the last that is known to be durable, which comes first.
+    /// The last state that is known to be durable, followed by the state after each later batch.
     states: Vec<State>,
-    /// Position of the newest change of each row since then.
+    /// The position of each row's newest change since the durable state.
     changed: BTreeMap<Bytes, Position>,
 }
 
@@ -213,24 +213,24 @@ impl Model {
     }
 }
 
-fn check(subject: &mut dyn Subject, acts: &[Act]) {
+fn check(subject: &mut dyn Subject, actions: &[Action]) {
     let mut model = Model {
         states: vec![State::new()],
         ..Model::default()
     };
-    for act in acts {
-        match act {
-            Act::Apply(batch) => {
+    for action in actions {
+        match action {
+            Action::Apply(batch) => {
                 let position = subject.rows().apply(batch.clone()).unwrap();
                 model.apply(batch, position);
             }
-            Act::Get(number) => check_get(subject, &model, &key(*number)),
-            Act::Scan(from, to, limit) => check_scan(subject, &model, &key(*from), &key(*to), *limit),
-            Act::Flush => {
+            Action::Get(number) => check_get(subject, &model, &key(*number)),
+            Action::Scan(from, to, limit) => check_scan(subject, &model, &key(*from), &key(*to), *limit),
+            Action::Flush => {
                 subject.flush();
                 model.set_durable(model.now().clone());
             }
-            Act::Crash => {
+            Action::Crash => {
                 subject.crash();
                 let found = subject.rows().scan(b"", b"z", 100).unwrap();
                 assert_eq!(found.written_at, Position::default());
@@ -242,7 +242,7 @@ fn check(subject: &mut dyn Subject, acts: &[Act]) {
                 );
                 model.set_durable(found);
             }
-            Act::Restart => {
+            Action::Restart => {
                 subject.restart();
                 model.set_durable(model.now().clone());
                 check_scan(subject, &model, b"", b"z", 100);
@@ -254,7 +254,7 @@ fn check(subject: &mut dyn Subject, acts: &[Act]) {
 fn check_get(subject: &dyn Subject, model: &Model, key: &Bytes) {
     let found = subject.rows().get(key).unwrap();
     assert_eq!(found.value.as_ref(), model.now().get(key));
-    if subject.flushes_by_hand() {
+    if subject.flushes_manually() {
         assert_eq!(found.written_at, model.changed.get(key).copied().unwrap_or_default());
     }
 }
@@ -267,8 +267,8 @@ fn check_scan(subject: &dyn Subject, model: &Model, from: &[u8], to: &[u8], limi
         found.value.iter().map(|(key, value)| (key, value)).collect::<Vec<_>>(),
         expected
     );
-    if subject.flushes_by_hand() {
-        // A page that is full covers the range up to its last row, any other the whole range.
+    if subject.flushes_manually() {
+        // A full page covers the range up to its last row. Any other page covers the entire range.
         let end = if expected.len() == limit {
             expected.last().map_or(from, |(key, _)| key)
         } else {
@@ -292,17 +292,17 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 300, ..ProptestConfig::default() })]
 
     #[test]
-    fn the_twin_is_the_model(acts in prop::collection::vec(act(), 1..60), seed in any::<u64>()) {
-        check(&mut Twin::new(seed), &acts);
+    fn memory_store_matches_model(actions in prop::collection::vec(action(), 1..60), seed in any::<u64>()) {
+        check(&mut InMemory::new(seed), &actions);
     }
 }
 
 proptest! {
-    // Every crash is a start on real files, with their syncs.
+    // Few cases, because every crash restarts a store on real files, with real syncs.
     #![proptest_config(ProptestConfig { cases: 16, ..ProptestConfig::default() })]
 
     #[test]
-    fn the_real_store_is_the_model(acts in prop::collection::vec(act(), 1..60)) {
-        check(&mut OnDisk::new(small()), &acts);
+    fn disk_store_matches_model(actions in prop::collection::vec(action(), 1..60)) {
+        check(&mut OnDisk::new(small()), &actions);
     }
 }

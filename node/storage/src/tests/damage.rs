@@ -1,4 +1,5 @@
-//! Segments that are lost, truncated or corrupt: the store either confines the damage to the rows that it hit, or does not open.
+//! Segments that are lost, truncated or corrupt: the store either confines the damage to the rows that it hit, or does
+//! not open.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -8,7 +9,7 @@ use trellis_env::tags::table::{CORRUPT_KEYS, INLINE_BODIES};
 
 use super::put;
 use super::subjects::{open_engine, small};
-use super::work::content;
+use super::workload::content;
 use crate::engine::{Engine, Step};
 use crate::files::{Files, OpenFor};
 use crate::memory::{Loss, SimDisk};
@@ -16,7 +17,7 @@ use crate::{OpenError, RowsConfig, RowsError, Verification};
 
 type State = BTreeMap<Bytes, Bytes>;
 
-/// Segments in which parity protects the heads entirely.
+/// Segments that are large enough for parity to protect the metadata rows entirely.
 fn config() -> RowsConfig {
     RowsConfig {
         segment_bytes: 16 << 10,
@@ -36,7 +37,7 @@ fn body_key(number: u8) -> Bytes {
     vec![INLINE_BODIES, number].into()
 }
 
-/// A running store with so many objects, each a body and a head that is too large for the index.
+/// A running store with `objects` objects, each with a body and a metadata row that is too large for the index.
 fn filled(objects: u8, body_bytes: usize) -> (SimDisk, Engine, State) {
     let (disk, mut state) = (SimDisk::new(), State::new());
     let (engine, _) = open_engine(&disk, config()).unwrap();
@@ -96,7 +97,7 @@ fn scrub(engine: &Engine) {
     finish(engine);
 }
 
-fn assert_refused(disk: &SimDisk, naming: &str) {
+fn assert_rejected(disk: &SimDisk, naming: &str) {
     for _ in 0..2 {
         let error = open_engine(disk, config()).map(drop).unwrap_err();
         assert!(matches!(error, OpenError::Damaged { .. }), "{error}");
@@ -114,7 +115,7 @@ fn any_missing_segment_prevents_a_start_with_or_without_the_index() {
         if !has_index {
             left.remove(Path::new("/index/manifest")).unwrap();
         }
-        assert_refused(&left, "missing");
+        assert_rejected(&left, "missing");
     }
 }
 
@@ -133,7 +134,7 @@ fn any_truncation_that_loses_a_commit_prevents_a_start_even_after_a_power_cut() 
                 .unwrap()
                 .truncate(bytes as u64)
                 .unwrap();
-            assert_refused(&left, ".log");
+            assert_rejected(&left, ".log");
         }
     }
     assert!(corrupt_rows(&open_engine(&copy(&disk), config()).unwrap().0, &state).is_empty());
@@ -145,7 +146,7 @@ fn a_zeroed_tail_prevents_a_start_after_a_kill() {
     let (left, path) = (copy(&disk), &segments(&disk)[0]);
     let file = left.open(path, OpenFor::Write).unwrap();
     file.write_at(used(&disk, path) as u64 - 500, &[0; 500]).unwrap();
-    assert_refused(&left, "was durable");
+    assert_rejected(&left, "was durable");
 }
 
 #[test]
@@ -178,7 +179,7 @@ fn a_corrupt_or_missing_list_of_segments_is_rebuilt() {
         assert!(corrupt_rows(&open_engine(&left, config()).unwrap().0, &state).is_empty());
         let left = copy(&left);
         left.remove(&segments(&left)[0]).unwrap();
-        assert_refused(&left, "00000001.log is missing");
+        assert_rejected(&left, "00000001.log is missing");
     }
 }
 
@@ -211,10 +212,10 @@ fn corruption_of_unknown_rows_prevents_a_start_unless_the_index_has_them() {
     engine.finish_close().unwrap();
     let closed = copy(&disk);
     for disk in [&crashed, &closed] {
-        // The body, the head and the parity of the second object.
+        // Overwrite the body, the metadata and the parity of the second object.
         overwrite(disk, 2, 1800);
     }
-    assert_refused(&crashed, "are corrupt");
+    assert_rejected(&crashed, "are corrupt");
     let (engine, _) = open_engine(&closed, config()).unwrap();
     assert_eq!(corrupt_rows(&engine, &state), [vec![b'h', 2].into(), body_key(2)]);
 }
@@ -229,13 +230,13 @@ fn the_scrub_rewrites_recoverable_rows_and_lists_the_others() {
     overwrite(&disk, 15, 10);
     scrub(&engine);
     assert_eq!(listed(&engine), [body_key(3), body_key(15)]);
-    // The head was rewritten, so it survives the loss of its first record and of that record's parity.
+    // The metadata row was rewritten, so it survives the loss of its first record and of that record's parity.
     overwrite(&disk, !5, 700);
     assert_eq!(corrupt_rows(&engine, &state), listed(&engine));
 }
 
 #[test]
-fn the_cleaner_passes_corrupt_rows_without_making_a_head_absent() {
+fn cleaner_passes_corrupt_rows_without_making_metadata_absent() {
     let (disk, engine, mut state) = filled(4, 1000);
     overwrite(&disk, 2, 1800);
     overwrite(&disk, !3, 10);

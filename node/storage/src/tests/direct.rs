@@ -1,4 +1,4 @@
-//! Writes past the page cache, to real files.
+//! Tests of direct I/O on real files.
 
 use std::fs::{self, File};
 use std::thread;
@@ -11,7 +11,7 @@ fn numbers() -> Vec<u8> {
 }
 
 #[test]
-fn what_is_written_is_the_same_at_any_length() {
+fn direct_write_of_any_length_round_trips() {
     let (home, direct, numbers) = (tempfile::tempdir().unwrap(), DirectWriter::default(), numbers());
     for length in [
         0,

@@ -1,4 +1,4 @@
-//! What only the store on real files has to fear: its threads, the files of its index, another process.
+//! Tests of the row store on real files: its threads, its index files and its lock.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use super::{block_on, env, put, remove};
 use crate::files::RealFiles;
 use crate::index::{Entry, Index};
 use crate::{
-    Change, Flush, IndexStart, MemoryDisk, MemoryRows, OpenError, Position, Room, Rows, RowsConfig, RowsError,
+    Change, Flush, IndexStart, MemoryDisk, MemoryRows, OpenError, Position, Rows, RowsConfig, RowsError, SpaceClass,
 };
 
 /// A store with 300 rows, some of which were rewritten and removed, all durable.
@@ -40,30 +40,30 @@ fn content(subject: &OnDisk) -> Vec<(Bytes, Bytes)> {
     subject.store().scan(b"", b"z", 10_000).unwrap().value
 }
 
-fn index_folder(subject: &OnDisk) -> PathBuf {
+fn index_dir(subject: &OnDisk) -> PathBuf {
     subject.path().join("rows/index")
 }
 
 fn index_files(subject: &OnDisk) -> Vec<PathBuf> {
-    let entries = fs::read_dir(index_folder(subject))
+    let entries = fs::read_dir(index_dir(subject))
         .unwrap()
         .map(|entry| entry.unwrap().path());
     entries.filter(|path| path.is_file()).collect()
 }
 
-fn copy_folder(from: &Path, to: &Path) {
+fn copy_dir(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();
         match entry.file_type().unwrap().is_dir() {
-            true => copy_folder(&entry.path(), &to.join(entry.file_name())),
+            true => copy_dir(&entry.path(), &to.join(entry.file_name())),
             false => drop(fs::copy(entry.path(), to.join(entry.file_name())).unwrap()),
         }
     }
 }
 
 #[test]
-fn a_start_reads_only_what_the_index_lacks() {
+fn start_replays_only_rows_after_checkpoint() {
     let (mut subject, _) = filled(RowsConfig::default());
     assert_eq!(subject.restart().index, IndexStart::Kept);
     assert_eq!(subject.crash().index, IndexStart::Kept);
@@ -80,12 +80,12 @@ fn a_start_reads_only_what_the_index_lacks() {
     assert_eq!(content(&subject), rows);
 }
 
-/// Puts the index that earlier versions kept in the place of that of a closed store, but for `lost` entries.
+/// Replaces the index of a closed store with the sled index of earlier versions, omitting `lost` entries.
 fn write_sled(subject: &OnDisk, lost: usize) {
-    let folder = index_folder(subject);
-    let index = Index::open(Arc::new(RealFiles), &folder, subject.config.index_sizes()).unwrap();
-    fs::remove_dir_all(&folder).unwrap();
-    // sled's threads keep its lock for a moment after it is dropped; a copy has none.
+    let dir = index_dir(subject);
+    let index = Index::open(Arc::new(RealFiles), &dir, subject.config.index_sizes()).unwrap();
+    fs::remove_dir_all(&dir).unwrap();
+    // sled's threads hold its lock briefly after it is dropped, so build it elsewhere and copy it.
     let scratch = tempfile::tempdir().unwrap();
     let db = sled::Config::new()
         .path(scratch.path())
@@ -101,7 +101,7 @@ fn write_sled(subject: &OnDisk, lost: usize) {
     let position = index.last_checkpoint().unwrap().position.to_le_bytes();
     db.open_tree("notes").unwrap().insert("closed at", &position).unwrap();
     db.flush().unwrap();
-    copy_folder(scratch.path(), &folder);
+    copy_dir(scratch.path(), &dir);
 }
 
 #[test]
@@ -119,21 +119,21 @@ fn the_index_of_earlier_versions_is_converted_if_it_can_be_trusted() {
             lost == 0 && was_closed
         );
         assert_eq!(content(&subject), rows);
-        assert!(!subject.path().join("rows/index.old").exists() && !index_folder(&subject).join("db").exists());
+        assert!(!subject.path().join("rows/index.old").exists() && !index_dir(&subject).join("db").exists());
     }
 }
 
 #[test]
-fn whatever_a_crash_did_to_the_index_the_rows_are_right() {
+fn rows_survive_any_damage_to_index() {
     let (mut subject, rows) = filled(small());
     let older = subject.path().join("older");
     subject.kill();
-    copy_folder(&index_folder(&subject), &older);
+    copy_dir(&index_dir(&subject), &older);
     subject.start().unwrap();
     subject.store().apply(vec![put("key100", "newest")]).unwrap();
     subject.flush();
     let damages: [&dyn Fn(&OnDisk); 6] = [
-        &|subject| fs::remove_dir_all(index_folder(subject)).unwrap(),
+        &|subject| fs::remove_dir_all(index_dir(subject)).unwrap(),
         &|subject| {
             index_files(subject)
                 .iter()
@@ -149,10 +149,10 @@ fn whatever_a_crash_did_to_the_index_the_rows_are_right() {
                 .iter()
                 .for_each(|file| fs::write(file, b"").unwrap())
         },
-        &|subject| fs::write(index_folder(subject).join("manifest.new"), b"half a manif").unwrap(),
+        &|subject| fs::write(index_dir(subject).join("manifest.new"), b"half a manif").unwrap(),
         &|subject| {
-            fs::remove_dir_all(index_folder(subject)).unwrap();
-            copy_folder(&older, &index_folder(subject));
+            fs::remove_dir_all(index_dir(subject)).unwrap();
+            copy_dir(&older, &index_dir(subject));
         },
     ];
     for damage in damages {
@@ -166,22 +166,22 @@ fn whatever_a_crash_did_to_the_index_the_rows_are_right() {
 }
 
 #[test]
-fn an_index_that_is_not_the_one_closed_is_brought_up_to_date() {
+fn stale_or_missing_index_is_updated_after_clean_shutdown() {
     let (mut subject, _) = filled(small());
     subject.restart();
     subject.store().close().unwrap();
     subject.kill();
     let older = subject.path().join("older");
-    copy_folder(&index_folder(&subject), &older);
+    copy_dir(&index_dir(&subject), &older);
     subject.start().unwrap();
     subject.store().apply(vec![put("key100", "newest")]).unwrap();
     let rows = content(&subject);
     for damage in 0..2 {
         subject.store().close().unwrap();
         subject.kill();
-        fs::remove_dir_all(index_folder(&subject)).unwrap();
+        fs::remove_dir_all(index_dir(&subject)).unwrap();
         if damage == 0 {
-            copy_folder(&older, &index_folder(&subject));
+            copy_dir(&older, &index_dir(&subject));
         }
         assert_ne!(subject.start().unwrap().index, IndexStart::Kept);
         assert_eq!(content(&subject), rows);
@@ -189,17 +189,17 @@ fn an_index_that_is_not_the_one_closed_is_brought_up_to_date() {
 }
 
 #[test]
-fn a_second_process_is_refused_and_told_which_folder() {
+fn second_open_fails_and_names_locked_directory() {
     let subject = OnDisk::new(small());
     let mut second = OnDisk::new(small());
     let error = crate::DataFolder::open(subject.path()).unwrap_err();
-    assert!(matches!(&error, OpenError::Locked { folder } if folder == subject.path()));
+    assert!(matches!(&error, OpenError::Locked { folder: dir } if dir == subject.path()));
     second.kill();
     second.start().unwrap();
 }
 
 #[test]
-fn a_damaged_log_is_refused_and_named() {
+fn damaged_log_is_rejected_with_its_path() {
     let (mut subject, _) = filled(RowsConfig {
         segment_bytes: 1 << 24,
         waste_bytes: 1 << 30,
@@ -217,13 +217,13 @@ fn a_damaged_log_is_refused_and_named() {
     fs::write(&names[0], data).unwrap();
     let error = subject.start().unwrap_err();
     assert!(
-        matches!(&error, OpenError::Damaged { folder, .. } if *folder == log),
+        matches!(&error, OpenError::Damaged { folder: dir, .. } if *dir == log),
         "{error}"
     );
 }
 
 #[test]
-fn a_corrupt_row_fails_alone() {
+fn corrupt_row_does_not_affect_other_rows() {
     let (mut subject, _) = filled(RowsConfig {
         segment_bytes: 1 << 24,
         waste_bytes: 1 << 30,
@@ -243,7 +243,7 @@ fn a_corrupt_row_fails_alone() {
 }
 
 #[test]
-fn a_full_disk_refuses_writes_and_answers_reads() {
+fn full_disk_rejects_writes_and_serves_reads() {
     let (mut subject, rows) = filled(small());
     subject.kill();
     let mut full = OnDisk {
@@ -294,7 +294,7 @@ fn many_threads_share_commits_while_the_log_is_cleaned() {
 }
 
 #[test]
-fn a_scan_sees_every_batch_whole_while_the_index_changes() {
+fn scan_sees_batches_atomically_while_index_changes() {
     let subject = OnDisk::new(small());
     let between = (0..400).map(|row| put(format!("m{row}"), "between")).collect();
     subject.store().apply(between).unwrap();
@@ -316,7 +316,7 @@ fn a_scan_sees_every_batch_whole_while_the_index_changes() {
 }
 
 #[test]
-fn the_twin_flushes_after_a_while_and_fails_when_told() {
+fn memory_store_flushes_after_delay_and_injects_faults() {
     block_on(async {
         let disk = MemoryDisk::new();
         let flush = Flush::After {
@@ -333,8 +333,8 @@ fn the_twin_flushes_after_a_while_and_fails_when_told() {
         let copy = disk.copy();
         disk.fail_soon(1);
         while let Ok(position) = rows.apply(vec![put("b", "lost or not")]) {
-            let told = rows.durable(position).await;
-            assert!(matches!(told, Ok(()) | Err(RowsError::Closed(_))));
+            let result = rows.durable(position).await;
+            assert!(matches!(result, Ok(()) | Err(RowsError::Closed(_))));
         }
         assert!(matches!(rows.get(b"a"), Err(RowsError::Closed(_))));
         let (again, opened) = MemoryRows::open(&disk, env(), flush).unwrap();
@@ -349,13 +349,13 @@ fn the_twin_flushes_after_a_while_and_fails_when_told() {
         let position = again.apply(vec![put("a", "notices")]).unwrap();
         again.durable(position).await.unwrap();
         assert!(matches!(again.apply(vec![put("b", "")]), Err(RowsError::Full { .. })));
-        let position = again.apply_within(vec![remove("a")], Room::Upkeep).unwrap();
+        let position = again.apply_within(vec![remove("a")], SpaceClass::Upkeep).unwrap();
         again.durable(position).await.unwrap();
     });
 }
 
 #[test]
-fn a_log_that_rots_throughout_in_the_twin_is_refused_until_it_is_mended() {
+fn memory_store_rejects_corrupt_log_until_bits_are_restored() {
     let disk = MemoryDisk::with(small());
     let open = || MemoryRows::open(&disk, env(), Flush::ByHand);
     let (rows, _) = open().unwrap();
@@ -372,7 +372,7 @@ fn a_log_that_rots_throughout_in_the_twin_is_refused_until_it_is_mended() {
 }
 
 #[test]
-fn a_batch_is_one_change_even_with_the_same_key_twice() {
+fn last_change_wins_if_batch_repeats_a_key() {
     let mut subject = OnDisk::new(small());
     let batch = vec![
         put("a", "1"),
@@ -392,19 +392,22 @@ fn a_batch_is_one_change_even_with_the_same_key_twice() {
 
 #[test]
 fn a_store_whose_log_was_removed_acknowledges_nothing_more() {
-    for asks_first in [false, true] {
+    for checks_first in [false, true] {
         let subject = OnDisk::new(small());
         subject.store().apply(vec![put("a", "1")]).unwrap();
         subject.flush();
         subject.store().check().unwrap();
         fs::remove_dir_all(subject.path().join("rows")).unwrap();
-        if asks_first {
+        if checks_first {
             subject.store().check().unwrap_err();
             assert!(subject.store().apply(vec![put("b", "2")]).is_err());
         } else {
             let written = subject.store().apply(vec![put("b", "2")]).unwrap();
             block_on(subject.store().durable(written)).unwrap_err();
         }
-        assert!(subject.store().get(b"a").is_err(), "a peer must not count on it");
+        assert!(
+            subject.store().get(b"a").is_err(),
+            "peers must not rely on removed data"
+        );
     }
 }

@@ -1,27 +1,27 @@
-//! What a process left in the page cache alone, because it was killed or a sync failed, is found by the next one like
-//! everything else. Nothing of it may be missing later, even if the cache is lost.
+//! After a kill or a failed sync, the next process sees data that exists only in the page cache. These tests check that
+//! such data is never lost once that process has seen it, even if the cache is lost.
 
 use std::path::Path;
 
 use super::subjects::{open_engine, small};
-use super::work::{Run, at_work, check, rows};
+use super::workload::{Run, check, rows, run_workload};
 use super::{Seeded, put};
 use crate::OpenError;
-use crate::engine::{Engine, Opened, Step};
-use crate::files::{Files, OpenFor, read_file, renew_folder, replace_file};
+use crate::engine::{Engine, OpenReport, Step};
+use crate::files::{Files, OpenFor, force_dir_sync, read_file, replace_file};
 use crate::memory::{LOSSES, Loss, SimDisk};
 
-/// More changes of the disk than a start makes.
-const CHANGES_OF_A_START: usize = 60;
+/// An upper bound on the disk operations of a start.
+const START_OPERATIONS_MAX: usize = 60;
 
-/// Starts until that succeeds. Each time one of the changes may fail that this makes, and the cache be forgotten.
-fn start(disk: &SimDisk, random: &Seeded) -> (Engine, Opened) {
+/// Starts the store until that succeeds. Each attempt may suffer a failed operation or a cache eviction.
+fn start(disk: &SimDisk, random: &Seeded) -> (Engine, OpenReport) {
     loop {
         if random.below(2) == 0 {
-            disk.fail_after(random.below(CHANGES_OF_A_START));
+            disk.fail_after(random.below(START_OPERATIONS_MAX));
         }
         if random.below(4) == 0 {
-            disk.forget_cache();
+            disk.evict_cache();
         }
         let opened = open_engine(disk, small());
         disk.fail_after(usize::MAX);
@@ -33,28 +33,28 @@ fn start(disk: &SimDisk, random: &Seeded) -> (Engine, Opened) {
     }
 }
 
-/// The power goes at every step of what a life did to the disk since it began.
+/// Checks a power failure at every step since the start of `run`.
 fn cut_everywhere(run: &Run, found: u64, what: &str) {
     for steps in 0..=run.disk.steps() {
         let loss = LOSSES[steps % LOSSES.len()];
         let left = run.disk.after_power_cut(steps, loss, steps as u64);
         let what = format!("{what}, then {steps} steps, {loss:?}");
-        check(run, &left, run.answered(steps).max(found), &what);
+        check(run, &left, run.acknowledged(steps).max(found), &what);
     }
 }
 
 #[test]
-fn many_lives_lose_nothing_that_was_found_or_answered() {
+fn repeated_restarts_lose_no_recovered_or_acknowledged_rows() {
     for seed in 0..30 {
         let random = Seeded::new(seed);
-        let mut run = at_work(seed, 60);
-        for life in 0..5 {
-            let what = format!("seed {seed}, life {life}");
+        let mut run = run_workload(seed, 60);
+        for incarnation in 0..5 {
+            let what = format!("seed {seed}, incarnation {incarnation}");
             match random.below(4) {
                 0 => run.close(),
                 1 | 2 => {
                     run.disk.fail_after(random.below(6));
-                    run.work_on();
+                    run.work_until_failure();
                 }
                 _ => {}
             }
@@ -62,11 +62,11 @@ fn many_lives_lose_nothing_that_was_found_or_answered() {
             let disk = run.disk.after_kill(steps);
             let (engine, opened) = start(&disk, &random);
             let (found, rows) = (opened.commit_counter - 1, rows(&engine));
-            // What the cache lost was told to nobody; starts that failed have positions too.
-            let mut possible = run.answered(steps)..=found;
+            // Rows that the cache lost were never acknowledged. Failed starts also occupy positions.
+            let mut possible = run.acknowledged(steps)..=found;
             assert!(possible.any(|last| run.state_at(last) == rows), "{what}: {rows:?}");
-            disk.forget_synced();
-            run = Run::next(disk, engine, found, seed + life);
+            disk.compact_steps();
+            run = Run::next(disk, engine, found, seed + incarnation);
             for _ in 0..40 {
                 run.step();
             }
@@ -95,24 +95,24 @@ fn keys(disk: &SimDisk) -> Vec<String> {
 }
 
 #[test]
-fn a_row_whose_sync_failed_is_on_disk_before_it_is_told_again() {
+fn row_with_failed_sync_is_durable_before_it_is_served() {
     let disk = after_a_failed_sync();
     assert_eq!(keys(&disk), ["doubtful", "durable"]);
-    disk.forget_cache();
+    disk.evict_cache();
     assert_eq!(keys(&disk), ["doubtful", "durable"]);
     let left = disk.after_power_cut(disk.steps(), Loss::Everything, 1);
     assert_eq!(keys(&left), ["doubtful", "durable"]);
 }
 
 #[test]
-fn a_row_that_the_cache_lost_with_its_sync_is_not_there() {
+fn row_with_failed_sync_is_absent_after_cache_eviction() {
     let disk = after_a_failed_sync();
-    disk.forget_cache();
+    disk.evict_cache();
     assert_eq!(keys(&disk), ["durable"]);
 }
 
 #[test]
-fn the_end_of_a_full_segment_is_on_disk_before_the_next_one_begins() {
+fn end_of_full_segment_is_durable_before_next_one_starts() {
     let disk = SimDisk::new();
     let (engine, _) = open_engine(&disk, small()).unwrap();
     engine.apply(vec![put("killed before the sync", [1; 5000])]).unwrap();
@@ -120,19 +120,23 @@ fn the_end_of_a_full_segment_is_on_disk_before_the_next_one_begins() {
     let unsynced = disk.steps() - 2;
     let killed = disk.after_kill(unsynced);
     assert_eq!(keys(&killed), ["killed before the sync"]);
-    assert_eq!(killed.files(Path::new("/log")).len(), 2, "the start needed a new one");
+    assert_eq!(
+        killed.files(Path::new("/log")).len(),
+        2,
+        "the start created a new segment"
+    );
     let left = killed.after_power_cut(killed.steps(), Loss::Everything, 1);
     assert_eq!(keys(&left), ["killed before the sync"]);
 }
 
 #[test]
-fn without_room_to_write_the_end_again_nothing_is_told_and_nothing_lost() {
+fn start_without_space_to_rewrite_last_segment_fails_without_loss() {
     let disk = after_a_failed_sync();
     let in_use = disk.in_use();
     disk.set_capacity(in_use + 1000);
     for _ in 0..2 {
-        let refused = open_engine(&disk, small()).map(drop);
-        assert!(matches!(refused, Err(OpenError::Io { .. })), "{refused:?}");
+        let rejection = open_engine(&disk, small()).map(drop);
+        assert!(matches!(rejection, Err(OpenError::Io { .. })), "{rejection:?}");
         assert_eq!(disk.in_use(), in_use);
     }
     disk.set_capacity(u64::MAX);
@@ -140,7 +144,7 @@ fn without_room_to_write_the_end_again_nothing_is_told_and_nothing_lost() {
 }
 
 #[test]
-fn what_is_known_to_be_on_disk_is_not_written_again() {
+fn sealed_segment_is_not_rewritten() {
     let disk = SimDisk::new();
     let (engine, _) = open_engine(&disk, small()).unwrap();
     let log = || disk.open(Path::new("/log/00000001.log"), OpenFor::Read).unwrap();
@@ -155,22 +159,22 @@ fn what_is_known_to_be_on_disk_is_not_written_again() {
 }
 
 #[test]
-fn names_are_on_disk_once_their_folder_is_renewed() {
+fn forced_directory_sync_persists_entries_after_failed_sync() {
     let disk = SimDisk::new();
     let is_left = || {
         let left = disk.after_power_cut(disk.steps(), Loss::Everything, 1);
         read_file(&left, Path::new("/file")).unwrap().is_some()
     };
-    // Opened, written, synced, renamed.
+    // The open, write, sync and rename succeed, and the sync of the directory fails.
     disk.fail_after(4);
     replace_file(&disk, Path::new("/file"), b"content").unwrap_err();
-    disk.sync_folder(Path::new("/")).unwrap();
+    disk.sync_dir(Path::new("/")).unwrap();
     assert!(!is_left(), "a sync has nothing to write");
     for _ in 0..2 {
-        renew_folder(&disk, Path::new("/scratch")).unwrap();
+        force_dir_sync(&disk, Path::new("/scratch")).unwrap();
         assert!(is_left());
         assert_eq!(disk.list(Path::new("/")).unwrap(), ["file"]);
-        // As if it had been cut short.
+        // Leave the scratch file behind, as an interrupted call would.
         disk.open(Path::new("/scratch"), OpenFor::Create).unwrap();
     }
 }

@@ -1,4 +1,4 @@
-//! A disk of the real machine, with faults that are switched on and off.
+//! A real file system with faults that tests can switch on and off.
 
 use std::io;
 use std::path::Path;
@@ -8,17 +8,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crate::disks::rooted::RootedFiles;
 use crate::files::{FileHandle, Files, Inodes, OpenFor};
 
-/// What is wrong with a disk.
+/// The active faults of a disk.
 #[derive(Default)]
 pub(super) struct Faults {
     pub(super) reads_fail: AtomicBool,
     pub(super) writes_fail: AtomicBool,
-    /// It is mounted so that nothing can be changed.
+    /// The disk is mounted read-only.
     pub(super) read_only: AtomicBool,
     pub(crate) full: AtomicBool,
     /// Only the reserve of inodes is left.
     pub(super) no_inodes: AtomicBool,
-    /// The machine has something else at the path of the disk, which this process does not see.
+    /// The host has unmounted or replaced the disk, but this process still sees it.
     pub(super) detached: AtomicBool,
 }
 
@@ -37,10 +37,10 @@ impl Faulty {
 }
 
 impl Files for Faulty {
-    fn create_folder(&self, path: &Path) -> io::Result<()> {
+    fn create_dir(&self, path: &Path) -> io::Result<()> {
         match self.inner.size(path)? {
             Some(_) => Ok(()),
-            None => self.may_change().and_then(|()| self.inner.create_folder(path)),
+            None => self.may_change().and_then(|()| self.inner.create_dir(path)),
         }
     }
 
@@ -74,8 +74,8 @@ impl Files for Faulty {
         self.inner.remove(path)
     }
 
-    fn sync_folder(&self, path: &Path) -> io::Result<()> {
-        self.inner.sync_folder(path)
+    fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        self.inner.sync_dir(path)
     }
 
     fn free_bytes(&self, path: &Path) -> io::Result<u64> {
@@ -101,7 +101,7 @@ impl Files for Faulty {
         self.inner.is_at_its_path()
     }
 
-    fn is_where_the_machine_has_it(&self) -> Option<bool> {
+    fn matches_host_mount(&self) -> Option<bool> {
         Some(!self.faults.detached.load(Ordering::Relaxed))
     }
 }

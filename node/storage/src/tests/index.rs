@@ -1,4 +1,4 @@
-//! The index by itself, beside a map.
+//! Tests of the index in isolation, against a reference map.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -53,7 +53,7 @@ fn all(index: &Index) -> BTreeMap<Bytes, Entry> {
 
 proptest! {
     #[test]
-    fn an_entry_is_read_as_it_was_written(
+    fn entry_round_trips(
         key in any::<Vec<u8>>(),
         (segment, offset, bytes) in any::<(u64, u32, u32)>(),
         value in any::<Option<Vec<u8>>>(),
@@ -71,7 +71,7 @@ proptest! {
 }
 
 #[test]
-fn it_is_a_map_through_checkpoints_merges_and_power_cuts() {
+fn index_matches_map_across_checkpoints_merges_and_power_failures() {
     for seed in 0..12 {
         let (random, mut disk) = (Seeded::new(seed), SimDisk::new());
         let mut index = open(&disk);
@@ -132,7 +132,7 @@ fn keys_may_be_empty_longer_than_pages_and_prefixes_of_each_other() {
 }
 
 #[test]
-fn a_merge_needs_little_room_and_gives_back_that_of_garbage() {
+fn merge_needs_little_space_and_reclaims_garbage() {
     let disk = SimDisk::new();
     let index = open(&disk);
     add_run(&index, 0..2000, Some(&entry(19)));
@@ -140,7 +140,7 @@ fn a_merge_needs_little_room_and_gives_back_that_of_garbage() {
     add_run(&index, (0..2000).step_by(2), None);
     disk.set_capacity(disk.in_use() + 2000);
     let before = disk.in_use();
-    assert!(!index.merge_step().unwrap(), "there is no room for the manifest");
+    assert!(!index.merge_step().unwrap(), "there is no space for the manifest");
     assert!(disk.in_use() <= before + 2000 && all(&index).len() == 1000);
     disk.set_capacity(before + whole / 6);
     while index.merge_step().unwrap() {}
@@ -153,7 +153,7 @@ fn a_merge_needs_little_room_and_gives_back_that_of_garbage() {
 }
 
 #[test]
-fn rising_keys_are_not_written_again() {
+fn merge_does_not_rewrite_disjoint_tables() {
     let disk = SimDisk::new();
     let index = open(&disk);
     for run in 0..3 {
@@ -184,7 +184,7 @@ fn runs_are_merged_once_scans_have_read_enough_stale_slots() {
 }
 
 #[test]
-fn what_was_removed_is_passed_over_once() {
+fn scan_reads_range_of_removals_only_once() {
     let disk = SimDisk::new();
     let index = open(&disk);
     add_run(&index, 0..1000, Some(&entry(19)));
@@ -196,12 +196,12 @@ fn what_was_removed_is_passed_over_once() {
     assert!(all(&index).into_keys().eq([key(100), key(999)]));
     assert!(
         open(&disk).range(b"", b"z", 1).is_err(),
-        "a read of it would be noticed"
+        "reading the corrupt table would have failed"
     );
 }
 
 #[test]
-fn small_bodies_stay_in_the_log_alone() {
+fn small_bodies_are_not_stored_in_index() {
     let (place, value) = (entry(1).place, Bytes::from_static(b"small"));
     assert_eq!(Entry::new(&[INLINE_BODIES, 1], place, &value).value, None);
     assert_eq!(Entry::new(b"head", place, &value).value, Some(value));

@@ -1,7 +1,6 @@
-//! One suite for every row store and one for every block store, and what only the real ones have to fear: power cuts,
-//! damaged files, full disks.
+//! The conformance tests for row and block stores, and tests of power failures, corrupt files and full disks.
 
-mod block_folder;
+mod block_dir;
 mod blocks;
 mod checkpoints;
 mod claims;
@@ -17,7 +16,7 @@ mod power_cut;
 mod pressure;
 mod subjects;
 mod temporary_faults;
-mod work;
+mod workload;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -30,7 +29,7 @@ use trellis_env::{Boxed, Clock, Env, Random, Spawn};
 
 use super::{Batch, Change};
 
-/// SplitMix64: small, and the same numbers for the same seed everywhere.
+/// A SplitMix64 generator, which gives the same sequence for a seed on every platform.
 #[derive(Debug)]
 struct Seeded(AtomicU64);
 
@@ -113,7 +112,7 @@ fn remove(key: impl AsRef<[u8]>) -> (Bytes, Change) {
     (Bytes::copy_from_slice(key.as_ref()), Change::Remove)
 }
 
-/// The rows after a batch.
+/// Applies a batch to a reference map.
 fn apply_to(rows: &mut std::collections::BTreeMap<Bytes, Bytes>, batch: &Batch) {
     for (key, change) in batch {
         match change {

@@ -1,5 +1,5 @@
-//! The power goes at every step of a workload, with every class of loss; what is then found must be exactly the batches
-//! up to some position, and none that was answered as durable may be missing.
+//! Cuts the power at every step of a workload, with every kind of loss. The recovered rows must equal the result of all
+//! batches up to some position, including every batch that was acknowledged as durable.
 
 use std::path::{Path, PathBuf};
 
@@ -7,25 +7,25 @@ use bytes::Bytes;
 use trellis_env::tags::table::CORRUPT_KEYS;
 
 use super::subjects::{open_engine, small};
-use super::work::{Run, State, at_work, check, content, rows};
+use super::workload::{Run, State, check, content, rows, run_workload};
 use super::{Seeded, put, remove};
 use crate::engine::Step;
 use crate::files::{Files, OpenFor};
 use crate::log::format::{GROUP_HEADER_BYTES, GroupHeader, GroupKind};
 use crate::memory::{LOSSES, Loss, SimDisk};
-use crate::{Batch, OpenError, Room, RowsConfig, RowsError, Taking};
+use crate::{Batch, OpenError, RowsConfig, RowsError, SpaceClass, WriteAdmission};
 
 #[test]
-fn every_step_can_be_the_last_before_the_power_goes() {
+fn acknowledged_rows_survive_power_failure_at_every_step() {
     for seed in 0..6 {
-        let run = at_work(seed, 400);
+        let run = run_workload(seed, 400);
         for steps in 0..=run.disk.steps() {
             for loss in LOSSES {
                 let left = run.disk.after_power_cut(steps, loss, seed ^ steps as u64);
                 check(
                     &run,
                     &left,
-                    run.answered(steps),
+                    run.acknowledged(steps),
                     &format!("seed {seed}, {steps} steps, {loss:?}"),
                 );
             }
@@ -35,24 +35,24 @@ fn every_step_can_be_the_last_before_the_power_goes() {
             !run.disk
                 .files(Path::new("/log"))
                 .contains(&PathBuf::from("/log/00000001.log")),
-            "from its old end"
+            "the oldest segment is removed"
         );
     }
 }
 
 #[test]
-fn the_power_may_go_again_during_recovery_and_after_it() {
+fn rows_survive_second_power_failure_during_or_after_recovery() {
     for seed in 0..150 {
         let random = Seeded::new(seed);
-        let run = at_work(seed, 60 + random.below(200));
+        let run = run_workload(seed, 60 + random.below(200));
         let steps = random.below(run.disk.steps() + 1);
         let loss = LOSSES[random.below(LOSSES.len())];
         let left = run.disk.after_power_cut(steps, loss, seed);
         let what = format!("seed {seed}, {steps} steps, {loss:?}");
-        let (engine, opened) = check(&run, &left, run.answered(steps), &what);
+        let (engine, opened) = check(&run, &left, run.acknowledged(steps), &what);
         let first_found = opened.commit_counter - 1;
 
-        // A second life, which begins with what was found and a position for its own start.
+        // A second run, which starts with the recovered rows and uses one position for its start.
         let mut second = Run::next(left.clone(), engine, first_found, seed + 1);
         for _ in 0..60 {
             second.step();
@@ -63,7 +63,7 @@ fn the_power_may_go_again_during_recovery_and_after_it() {
             check(
                 &second,
                 &again,
-                second.answered(steps).max(first_found),
+                second.acknowledged(steps).max(first_found),
                 &format!("{what}, then {steps} steps, {loss:?}"),
             );
         }
@@ -71,9 +71,9 @@ fn the_power_may_go_again_during_recovery_and_after_it() {
 }
 
 #[test]
-fn a_failed_write_closes_the_store_and_loses_nothing_answered() {
+fn failed_write_closes_store_and_loses_no_acknowledged_rows() {
     for fails_after in 0..12 {
-        let mut run = at_work(fails_after as u64, 50);
+        let mut run = run_workload(fails_after as u64, 50);
         run.disk.fail_after(fails_after);
         for _ in 0..20 {
             if run
@@ -85,20 +85,20 @@ fn a_failed_write_closes_the_store_and_loses_nothing_answered() {
                 break;
             }
             run.engine.write_step();
-            run.answer();
+            run.record_acks();
         }
         assert!(
             matches!(run.engine.get(b"key1"), Err(RowsError::Closed(_))),
-            "the fault was not met"
+            "the injected fault did not occur"
         );
         assert!(matches!(run.engine.apply(Batch::new()), Err(RowsError::Closed(_))));
-        assert_eq!(run.engine.write_step(), Step::Idle, "nothing is tried again");
+        assert_eq!(run.engine.write_step(), Step::Idle, "the write is not retried");
         for loss in LOSSES {
             let left = run.disk.after_power_cut(run.disk.steps(), loss, 1);
             check(
                 &run,
                 &left,
-                run.answered(usize::MAX),
+                run.acknowledged(usize::MAX),
                 &format!("fault after {fails_after}, {loss:?}"),
             );
         }
@@ -106,7 +106,7 @@ fn a_failed_write_closes_the_store_and_loses_nothing_answered() {
 }
 
 #[test]
-fn a_full_disk_refuses_batches_before_anything_fails_and_keeps_answering() {
+fn full_disk_rejects_batches_before_writes_fail_and_serves_reads() {
     let disk = SimDisk::new();
     let config = RowsConfig {
         min_free_bytes: 20_000,
@@ -116,7 +116,7 @@ fn a_full_disk_refuses_batches_before_anything_fails_and_keeps_answering() {
     let (engine, _) = open_engine(&disk, config).unwrap();
     disk.set_capacity(60_000);
     let mut written = 0;
-    let refused = loop {
+    let rejection = loop {
         match engine.apply(vec![put(format!("key{written}"), vec![1; 300])]) {
             Ok(_) => written += 1,
             Err(error) => break error,
@@ -126,24 +126,24 @@ fn a_full_disk_refuses_batches_before_anything_fails_and_keeps_answering() {
     };
     assert!(
         matches!(
-            refused,
+            rejection,
             RowsError::Full {
                 min_free_bytes: 20_000,
                 ..
             }
         ),
-        "{refused}"
+        "{rejection}"
     );
     assert!(written > 50);
     assert_eq!(engine.get(b"key7").unwrap().value.unwrap(), vec![1; 300]);
-    assert_eq!(engine.taking(), Taking::Upkeep);
+    assert_eq!(engine.taking(), WriteAdmission::Upkeep);
     disk.set_capacity(90_000);
-    assert_eq!(engine.taking(), Taking::Everything);
+    assert_eq!(engine.taking(), WriteAdmission::Everything);
     engine.apply(vec![put("more", "room")]).unwrap();
 }
 
 #[test]
-fn upkeep_goes_on_out_of_the_reserve_and_then_the_cleaner_out_of_the_rest() {
+fn maintenance_uses_reserve_and_cleaner_uses_remaining_space() {
     let disk = SimDisk::new();
     let config = RowsConfig {
         min_free_bytes: 40_000,
@@ -153,34 +153,34 @@ fn upkeep_goes_on_out_of_the_reserve_and_then_the_cleaner_out_of_the_rest() {
     let (engine, _) = open_engine(&disk, config).unwrap();
     disk.set_capacity(120_000);
     let work = || [engine.write_step(), engine.settle_step(), engine.clean_step()].contains(&Step::Worked);
-    let fill = |room: Room, prefix: &str| {
+    let fill = |class: SpaceClass, prefix: &str| {
         for written in 0.. {
-            match engine.apply_within(vec![put(format!("{prefix}{written}"), vec![1; 300])], room) {
+            match engine.apply_within(vec![put(format!("{prefix}{written}"), vec![1; 300])], class) {
                 Ok(_) => drop(work()),
                 Err(RowsError::Full { min_free_bytes, .. }) => return (written, min_free_bytes),
                 Err(error) => panic!("{error}"),
             }
         }
-        unreachable!("the numbers do not end")
+        unreachable!("the range is infinite")
     };
-    let (new, limit) = fill(Room::New, "new");
+    let (new, limit) = fill(SpaceClass::New, "new");
     assert!(new > 100 && limit == 40_000, "{new}, {limit}");
-    let (upkeep, limit) = fill(Room::Upkeep, "upkeep");
+    let (upkeep, limit) = fill(SpaceClass::Upkeep, "upkeep");
     assert!(upkeep > 30 && limit == 20_000, "{upkeep}, {limit}");
-    assert_eq!(engine.taking(), Taking::Nothing);
-    // Somebody else makes room for a segment; with that, deletes make all the room there is to have.
+    assert_eq!(engine.taking(), WriteAdmission::Nothing);
+    // Once one segment's worth of space is freed externally, deletes can reclaim the rest.
     disk.set_capacity(126_000);
-    assert_eq!(engine.taking(), Taking::Upkeep);
+    assert_eq!(engine.taking(), WriteAdmission::Upkeep);
     for written in 0..new {
-        let deleted = engine.apply_within(vec![remove(format!("new{written}"))], Room::Upkeep);
+        let deleted = engine.apply_within(vec![remove(format!("new{written}"))], SpaceClass::Upkeep);
         assert!(deleted.is_ok(), "{written}: {deleted:?}");
         while work() {}
     }
-    assert_eq!(engine.taking(), Taking::Everything);
+    assert_eq!(engine.taking(), WriteAdmission::Everything);
     engine.apply(vec![put("more", "room")]).unwrap();
 }
 
-/// Whatever the store filled itself, it must leave room for the next start, which writes the end of the log again.
+/// A store that fills its disk must leave space for the next start, which rewrites the last segment.
 #[test]
 fn a_store_that_was_killed_on_a_disk_that_it_filled_starts_again() {
     const ROW_BYTES: usize = 1 << 20;
@@ -192,29 +192,29 @@ fn a_store_that_was_killed_on_a_disk_that_it_filled_starts_again() {
     let (engine, _) = open_engine(&disk, config.clone()).unwrap();
     disk.set_capacity(80 << 20);
     let mut written = 0;
-    for room in [Room::New, Room::Upkeep] {
+    for class in [SpaceClass::New, SpaceClass::Upkeep] {
         while engine
-            .apply_within(vec![put(format!("key{written}"), vec![1; ROW_BYTES])], room)
+            .apply_within(vec![put(format!("key{written}"), vec![1; ROW_BYTES])], class)
             .is_ok()
         {
             written += 1;
             while [engine.write_step(), engine.settle_step(), engine.clean_step()].contains(&Step::Worked) {}
-            disk.forget_synced();
+            disk.compact_steps();
         }
     }
-    assert_eq!(engine.taking(), Taking::Nothing);
-    // The last step notes that the end is on disk.
+    assert_eq!(engine.taking(), WriteAdmission::Nothing);
+    // Omit the last step, which writes the seal.
     let killed = disk.after_kill(disk.steps() - 1);
     let (engine, _) = open_engine(&killed, config).unwrap();
     let last = engine.get(format!("key{}", written - 1).as_bytes()).unwrap();
     assert_eq!(last.value.unwrap().len(), ROW_BYTES);
 }
 
-/// Somebody else takes the last byte in the middle of the work, at every point of it.
+/// Another process uses up the free space, at every point of the workload.
 #[test]
-fn a_disk_without_a_byte_left_makes_commits_wait_and_breaks_nothing() {
+fn completely_full_disk_stalls_commits_without_data_loss() {
     for free in (0..6_000).step_by(97) {
-        let mut run = at_work(free, 40);
+        let mut run = run_workload(free, 40);
         let in_use: usize = run
             .disk
             .files(Path::new("/"))
@@ -224,22 +224,22 @@ fn a_disk_without_a_byte_left_makes_commits_wait_and_breaks_nothing() {
         run.disk.set_capacity(in_use as u64 + free);
         let mut stalled = false;
         for _ in 0..40 {
-            if run.engine.taking() == Taking::Nothing {
+            if run.engine.taking() == WriteAdmission::Nothing {
                 assert!(matches!(run.engine.apply(Batch::new()), Err(RowsError::Full { .. })));
             } else {
                 run.apply();
             }
             stalled |= run.engine.write_step() == Step::Stalled;
-            run.answer();
+            run.record_acks();
         }
         assert!(stalled, "{free} bytes were enough");
-        assert_eq!(rows(&run.engine), run.state_at(u64::MAX), "reads go on");
+        assert_eq!(rows(&run.engine), run.state_at(u64::MAX), "reads continue");
         for loss in LOSSES {
             let left = run.disk.after_power_cut(run.disk.steps(), loss, free);
             check(
                 &run,
                 &left,
-                run.answered(usize::MAX),
+                run.acknowledged(usize::MAX),
                 &format!("{free} bytes were left, {loss:?}"),
             );
         }
@@ -253,24 +253,24 @@ fn a_disk_without_a_byte_left_makes_commits_wait_and_breaks_nothing() {
         {}
         run.apply();
         run.engine.write_step();
-        run.answer();
+        run.record_acks();
         let last = run.applied.last().unwrap().0;
-        assert_eq!(run.answered(usize::MAX), last.0, "what had waited is durable");
+        assert_eq!(run.acknowledged(usize::MAX), last.0, "the stalled batches are durable");
         let left = run.disk.after_power_cut(run.disk.steps(), Loss::Everything, free);
         check(&run, &left, last.0, &format!("{free} bytes were left, and then more"));
     }
 }
 
-/// A store closed in order, and its rows.
+/// The disk and the rows of a store after a clean shutdown.
 fn closed(seed: u64) -> (SimDisk, State) {
-    let mut run = at_work(seed, 300);
+    let mut run = run_workload(seed, 300);
     run.close();
     let state = run.state_at(u64::MAX);
     (run.disk.after_power_cut(run.disk.steps(), Loss::Everything, 1), state)
 }
 
 #[test]
-fn no_flipped_bit_in_a_closed_log_goes_unnoticed() {
+fn flipped_bit_in_closed_log_never_yields_wrong_rows() {
     let (disk, state) = closed(1);
     let fresh = || disk.after_power_cut(0, Loss::Nothing, 1);
     assert_eq!(rows(&open_engine(&fresh(), small()).unwrap().0), state);
@@ -278,15 +278,15 @@ fn no_flipped_bit_in_a_closed_log_goes_unnoticed() {
     for path in disk.files(Path::new("/log")) {
         let bits = content(&disk, &path).len() * 8;
         for bit in (0..bits).step_by(1 + bits / 500) {
-            let rotten = fresh();
+            let flipped = fresh();
             let bit = (bit + random.below(40)).min(bits - 1);
-            rotten.rot(&path, bit).unwrap();
-            // Without the index a start reads everything.
+            flipped.rot(&path, bit).unwrap();
+            // Without the index, a start reads the entire log.
             let reads_all = random.below(2) == 0;
             if reads_all {
-                rotten.remove(Path::new("/index/manifest")).unwrap();
+                flipped.remove(Path::new("/index/manifest")).unwrap();
             }
-            match open_engine(&rotten, small()) {
+            match open_engine(&flipped, small()) {
                 Err(other) => panic!("{path:?}, bit {bit}: {other}"),
                 Ok((engine, _)) => {
                     let is_corrupt = |key: &&Bytes| matches!(engine.get(key), Err(RowsError::Corrupt));
@@ -304,7 +304,7 @@ fn no_flipped_bit_in_a_closed_log_goes_unnoticed() {
 }
 
 #[test]
-fn a_lost_or_older_log_is_noticed() {
+fn missing_segment_is_detected_after_clean_shutdown() {
     let (disk, _) = closed(2);
     for path in disk.files(Path::new("/log")) {
         let left = disk.after_power_cut(0, Loss::Nothing, 1);
@@ -313,13 +313,13 @@ fn a_lost_or_older_log_is_noticed() {
         assert!(matches!(opened, Err(OpenError::Damaged { .. })), "{path:?} is missing");
         assert!(
             matches!(open_engine(&left, small()), Err(OpenError::Damaged { .. })),
-            "and stays noticed"
+            "the loss is detected again at the next start"
         );
     }
 }
 
 #[test]
-fn a_torn_tail_is_told_from_damage() {
+fn torn_tail_is_distinguished_from_corruption() {
     let disk = SimDisk::new();
     let (engine, _) = open_engine(
         &disk,
@@ -333,7 +333,7 @@ fn a_torn_tail_is_told_from_damage() {
     let used = |disk: &SimDisk| content(disk, path).iter().rposition(|byte| *byte != 0).unwrap() + 1;
     let mut ends = Vec::new();
     for round in 0..3 {
-        // A body that looks like a group must not be taken for one: its author cannot know the salt.
+        // A body that imitates a group header must not be accepted as one. Its author cannot know the salt.
         let kind = GroupKind::Rows { batches: 1 };
         let forged = GroupHeader {
             first: 9,
@@ -349,7 +349,7 @@ fn a_torn_tail_is_told_from_damage() {
     }
     let rows_with = |damage: &dyn Fn(&SimDisk)| {
         let left = disk.after_power_cut(disk.steps(), Loss::Nothing, 1);
-        // It would record the last commit as durable, which a torn commit never is.
+        // This file would record the last commit as durable, which a torn commit never is.
         left.remove(Path::new("/segments")).unwrap();
         damage(&left);
         open_engine(&left, small()).map(|(engine, _)| rows(&engine).len())

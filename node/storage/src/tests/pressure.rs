@@ -1,4 +1,4 @@
-//! What becomes of more than the disk can take at once.
+//! Tests of backpressure when batches arrive faster than the disk can write them.
 
 use super::subjects::{open_engine, small};
 use super::{block_on, put};
@@ -6,7 +6,7 @@ use crate::RowsError;
 use crate::engine::Engine;
 use crate::memory::SimDisk;
 
-/// Whether `ready` answers at once, and what.
+/// The result of `ready`, or `None` if it would wait.
 fn ready(engine: &Engine) -> Option<Result<(), RowsError>> {
     block_on(async {
         tokio::select! {
@@ -18,7 +18,7 @@ fn ready(engine: &Engine) -> Option<Result<(), RowsError>> {
 }
 
 #[test]
-fn who_asks_first_waits_for_memory_without_a_thread() {
+fn ready_waits_asynchronously_at_memory_limit() {
     let (engine, _) = open_engine(&SimDisk::new(), small()).unwrap();
     let mut applied = 0;
     while ready(&engine).is_some() {
@@ -27,8 +27,8 @@ fn who_asks_first_waits_for_memory_without_a_thread() {
             .unwrap();
         applied += 1;
     }
-    assert_eq!(applied, 32, "of a MiB and a key each");
-    // Who did not ask still finds room.
+    assert_eq!(applied, 32, "each batch is slightly larger than 1 MiB");
+    // A caller that does not await `ready` is accepted up to the hard limit.
     engine.apply(vec![put("one more", "")]).unwrap();
     let waited = std::thread::scope(|scope| {
         let waiting = scope.spawn(|| block_on(engine.ready()));
@@ -42,14 +42,14 @@ fn who_asks_first_waits_for_memory_without_a_thread() {
 }
 
 #[test]
-fn who_waits_for_memory_is_told_when_the_store_closes() {
+fn memory_waiter_gets_error_when_store_closes() {
     let (engine, _) = open_engine(&SimDisk::new(), small()).unwrap();
     while ready(&engine).is_some() {
         engine.apply(vec![put("key", vec![1; 1 << 20])]).unwrap();
     }
     std::thread::scope(|scope| {
         let waiting = scope.spawn(|| block_on(engine.ready()));
-        engine.fail("a test wants it");
+        engine.fail("injected failure");
         assert!(matches!(waiting.join().unwrap(), Err(RowsError::Closed(_))));
     });
 }

@@ -1,4 +1,4 @@
-//! The row stores under test, behind what a test can do to any of them.
+//! A common interface to the row stores under test.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -8,29 +8,29 @@ use tempfile::TempDir;
 use super::{Seeded, block_on, env};
 use crate::engine::Engine;
 use crate::memory::SimDisk;
-use crate::{Batch, DataFolder, DiskRows, Flush, MemoryDisk, MemoryRows, OpenError, Opened, Rows, RowsConfig};
+use crate::{Batch, DataFolder, DiskRows, Flush, MemoryDisk, MemoryRows, OpenError, OpenReport, Rows, RowsConfig};
 
 /// A row store that can be crashed.
 pub(super) trait Subject {
     fn rows(&self) -> &dyn Rows;
     /// Makes everything applied durable.
     fn flush(&self);
-    /// Crashes and starts it again; what is not durable may be lost.
-    fn crash(&mut self) -> Opened;
-    /// Stops it in order and starts it again.
-    fn restart(&mut self) -> Opened;
+    /// Crashes and restarts the store. Changes that are not durable may be lost.
+    fn crash(&mut self) -> OpenReport;
+    /// Shuts the store down cleanly and restarts it.
+    fn restart(&mut self) -> OpenReport;
     /// Whether nothing becomes durable unless `flush` is called.
-    fn flushes_by_hand(&self) -> bool;
+    fn flushes_manually(&self) -> bool;
 }
 
-/// The twin in memory: the real engine on a simulated disk.
-pub(super) struct Twin {
+/// The real engine on a simulated disk.
+pub(super) struct InMemory {
     disk: MemoryDisk,
     rows: MemoryRows,
     random: Seeded,
 }
 
-impl Twin {
+impl InMemory {
     pub(crate) fn new(seed: u64) -> Self {
         let disk = MemoryDisk::with(small());
         let (rows, _) = MemoryRows::open(&disk, env(), Flush::ByHand).unwrap();
@@ -41,14 +41,14 @@ impl Twin {
         }
     }
 
-    fn open(&mut self) -> Opened {
+    fn open(&mut self) -> OpenReport {
         let (rows, opened) = MemoryRows::open(&self.disk, env(), Flush::ByHand).unwrap();
         self.rows = rows;
         opened
     }
 }
 
-impl Subject for Twin {
+impl Subject for InMemory {
     fn rows(&self) -> &dyn Rows {
         &self.rows
     }
@@ -57,17 +57,17 @@ impl Subject for Twin {
         self.rows.flush();
     }
 
-    fn crash(&mut self) -> Opened {
+    fn crash(&mut self) -> OpenReport {
         self.disk.cut_power(self.random.next());
         self.open()
     }
 
-    fn restart(&mut self) -> Opened {
+    fn restart(&mut self) -> OpenReport {
         self.rows.close().unwrap();
         self.open()
     }
 
-    fn flushes_by_hand(&self) -> bool {
+    fn flushes_manually(&self) -> bool {
         true
     }
 }
@@ -79,7 +79,7 @@ pub(super) struct OnDisk {
     pub(crate) config: RowsConfig,
 }
 
-/// Small enough that segments change and are cleaned all the time.
+/// Limits that are small enough for segments to be started and cleaned frequently.
 pub(crate) fn small() -> RowsConfig {
     RowsConfig {
         min_free_bytes: 0,
@@ -114,10 +114,10 @@ impl OnDisk {
         self.open = None;
     }
 
-    pub(crate) fn start(&mut self) -> Result<Opened, OpenError> {
-        let folder = DataFolder::open(self.home.path())?;
-        let (rows, opened) = DiskRows::open(&folder, self.config.clone(), Arc::new(Seeded::new(3)))?;
-        self.open = Some((folder, rows));
+    pub(crate) fn start(&mut self) -> Result<OpenReport, OpenError> {
+        let dir = DataFolder::open(self.home.path())?;
+        let (rows, opened) = DiskRows::open(&dir, self.config.clone(), Arc::new(Seeded::new(3)))?;
+        self.open = Some((dir, rows));
         Ok(opened)
     }
 }
@@ -132,23 +132,23 @@ impl Subject for OnDisk {
         block_on(self.store().durable(position)).unwrap();
     }
 
-    fn crash(&mut self) -> Opened {
+    fn crash(&mut self) -> OpenReport {
         self.kill();
         self.start().unwrap()
     }
 
-    fn restart(&mut self) -> Opened {
+    fn restart(&mut self) -> OpenReport {
         self.store().close().unwrap();
         self.kill();
         self.start().unwrap()
     }
 
-    fn flushes_by_hand(&self) -> bool {
+    fn flushes_manually(&self) -> bool {
         false
     }
 }
 
-pub(super) fn open_engine(disk: &SimDisk, config: RowsConfig) -> Result<(Engine, Opened), OpenError> {
+pub(super) fn open_engine(disk: &SimDisk, config: RowsConfig) -> Result<(Engine, OpenReport), OpenError> {
     let random = Arc::new(Seeded::new(5));
     Engine::open(Arc::new(disk.clone()), Path::new("/"), config, random)
 }

@@ -8,11 +8,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use rustix::io::Errno;
 
-use super::disks::{Scene, block, is_here, put_all};
+use super::disks::{Fixture, block, is_readable, put_all};
 use super::subjects::{open_engine, small};
-use super::work::rows;
+use super::workload::rows;
 use super::{Seeded, apply_to, put};
-use crate::blocks::folder::BlockFolder;
+use crate::blocks::directory::BlockDir;
 use crate::blocks::packing::Packing;
 use crate::engine::{Engine, Step};
 use crate::fault::sync_failed;
@@ -70,8 +70,8 @@ impl Rejecting {
 }
 
 impl Files for Rejecting {
-    fn create_folder(&self, path: &Path) -> io::Result<()> {
-        self.writes().and_then(|()| self.disk.create_folder(path))
+    fn create_dir(&self, path: &Path) -> io::Result<()> {
+        self.writes().and_then(|()| self.disk.create_dir(path))
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<String>> {
@@ -98,8 +98,8 @@ impl Files for Rejecting {
         self.writes().and_then(|()| self.disk.remove(path))
     }
 
-    fn sync_folder(&self, path: &Path) -> io::Result<()> {
-        self.opens().and_then(|()| self.disk.sync_folder(path))
+    fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        self.opens().and_then(|()| self.disk.sync_dir(path))
     }
 
     fn free_bytes(&self, path: &Path) -> io::Result<u64> {
@@ -133,8 +133,8 @@ impl FileHandle for RejectingFile {
     }
 }
 
-fn open_folder(files: impl Files + 'static) -> BlockFolder {
-    BlockFolder::open(Arc::new(files), Path::new("/"), 0, Packing::AsTheyAre).unwrap()
+fn open_dir(files: impl Files + 'static) -> BlockDir {
+    BlockDir::open(Arc::new(files), Path::new("/"), 0, Packing::Uncompressed).unwrap()
 }
 
 #[test]
@@ -142,26 +142,26 @@ fn block_directory_recovers_from_a_temporary_fault_at_every_step() {
     for fault in FAULTS {
         for allowed in 0.. {
             let files = Rejecting::new(fault);
-            let folder = open_folder(files.clone());
+            let dir = open_dir(files.clone());
             let [kept, removed, new] = [1, 2, 3].map(block);
-            folder.put(&kept).and_then(|()| folder.put(&removed)).unwrap();
-            let work = || [folder.put(&kept), folder.put(&new), folder.remove(removed.name())];
+            dir.put(&kept).and_then(|()| dir.put(&removed)).unwrap();
+            let work = || [dir.put(&kept), dir.put(&new), dir.remove(removed.name())];
             files.allow(allowed);
             let errors: Vec<BlocksError> = work().into_iter().filter_map(Result::err).collect();
             if errors.is_empty() {
                 break;
             }
             assert!(errors.iter().all(|error| error.fault() == Some(fault)), "{errors:?}");
-            assert!(!folder.follow_mount(), "the fault has not ended");
-            let durable = open_folder(files.after_power_cut());
+            assert!(!dir.follow_mount(), "the fault has not ended");
+            let durable = open_dir(files.after_power_cut());
             assert_eq!(durable.has(kept.name()), Ok(true));
-            assert!(folder.has(new.name()) == Ok(false) || durable.has(new.name()) == Ok(true));
+            assert!(dir.has(new.name()) == Ok(false) || durable.has(new.name()) == Ok(true));
 
             files.allow(usize::MAX);
-            folder.follow_mount();
+            dir.follow_mount();
             assert_eq!(work(), [Ok(()), Ok(()), Ok(())], "{fault} after {allowed}");
-            for folder in [&folder, &open_folder(files.after_power_cut())] {
-                let found = [&kept, &removed, &new].map(|block| folder.get(block.name()).unwrap().is_some());
+            for dir in [&dir, &open_dir(files.after_power_cut())] {
+                let found = [&kept, &removed, &new].map(|block| dir.get(block.name()).unwrap().is_some());
                 assert_eq!(found, [true, false, true], "{fault} after {allowed}");
             }
         }
@@ -171,12 +171,12 @@ fn block_directory_recovers_from_a_temporary_fault_at_every_step() {
 #[test]
 fn reads_without_descriptors_count_against_neither_the_block_nor_the_disk() {
     let files = Rejecting::new(StorageFault::NoDescriptors);
-    let (folder, block) = (open_folder(files.clone()), block(1));
-    folder.put(&block).unwrap();
+    let (dir, block) = (open_dir(files.clone()), block(1));
+    dir.put(&block).unwrap();
     files.allow(0);
-    let error = folder.get(block.name()).unwrap_err();
+    let error = dir.get(block.name()).unwrap_err();
     assert_eq!(error.fault(), Some(StorageFault::NoDescriptors));
-    assert_eq!((folder.unreadable_in_a_row(), folder.has(block.name())), (0, Ok(true)));
+    assert_eq!((dir.consecutive_read_failures(), dir.has(block.name())), (0, Ok(true)));
 }
 
 #[test]
@@ -185,47 +185,47 @@ fn failed_sync_is_never_temporary() {
         assert_eq!(StorageFault::temporary(&sync_failed(errno.into())), None);
     }
     let files = Rejecting::new(StorageFault::ReadOnly);
-    let folder = open_folder(files.clone());
-    folder.put(&block(1)).unwrap();
+    let dir = open_dir(files.clone());
+    dir.put(&block(1)).unwrap();
     // The removal succeeds, and the sync of its directory fails.
     files.disk.fail_after(1);
-    assert!(folder.remove(block(1).name()).is_err());
-    assert!(!folder.follow_mount());
-    let error = folder.remove(block(1).name()).unwrap_err();
+    assert!(dir.remove(block(1).name()).is_err());
+    assert!(!dir.follow_mount());
+    let error = dir.remove(block(1).name()).unwrap_err();
     assert_eq!(error.fault(), Some(StorageFault::DiskFailed));
 }
 
 #[test]
 fn remounted_disk_is_reported_without_a_write_and_used_again() {
-    let scene = Scene::new(1);
-    let set_read_only = |is_read_only| scene.faults.read_only.store(is_read_only, Ordering::Relaxed);
+    let fixture = Fixture::new(1);
+    let set_read_only = |is_read_only| fixture.faults.read_only.store(is_read_only, Ordering::Relaxed);
     for is_read_only_at_start in [false, true] {
         set_read_only(is_read_only_at_start);
-        let disks = scene.open();
+        let disks = fixture.open();
         set_read_only(true);
-        assert!(!disks.look());
-        assert!(matches!(disks.seen()[0].how, FolderState::ReadOnly(_)));
+        assert!(!disks.poll());
+        assert!(matches!(disks.statuses()[0].how, FolderState::ReadOnly(_)));
         assert_eq!(disks.put(&block(9)).unwrap_err().fault(), Some(StorageFault::ReadOnly));
         set_read_only(false);
-        assert!(disks.look(), "the node must check for blocks that it missed");
-        assert_eq!(disks.seen()[0].how, FolderState::InUse);
+        assert!(disks.poll(), "the node must check for blocks that it missed");
+        assert_eq!(disks.statuses()[0].how, FolderState::InUse);
         put_all(&disks, 0..5);
     }
 }
 
 #[test]
 fn disk_without_inodes_is_full_and_accepts_deletions() {
-    let scene = Scene::new(1);
-    let disks = scene.open();
+    let fixture = Fixture::new(1);
+    let disks = fixture.open();
     put_all(&disks, 0..2);
-    scene.faults.no_inodes.store(true, Ordering::Relaxed);
+    fixture.faults.no_inodes.store(true, Ordering::Relaxed);
     assert!(matches!(disks.put(&block(2)), Err(BlocksError::Full { .. })));
-    assert_eq!(disks.seen()[0].free_bytes, Some(0));
-    let directories = || scene.path("a").read_dir().unwrap().count();
+    assert_eq!(disks.statuses()[0].free_bytes, Some(0));
+    let directories = || fixture.path("a").read_dir().unwrap().count();
     let before = directories();
     (1..20).for_each(|number| disks.remove(block(number).name()).unwrap());
-    assert!(is_here(&disks, 0) && !is_here(&disks, 1) && directories() == before);
-    scene.faults.no_inodes.store(false, Ordering::Relaxed);
+    assert!(is_readable(&disks, 0) && !is_readable(&disks, 1) && directories() == before);
+    fixture.faults.no_inodes.store(false, Ordering::Relaxed);
     put_all(&disks, 1..3);
 }
 

@@ -1,7 +1,8 @@
-//! Taking in a body: inline when it is small, else cut into blocks that are stored while more arrives.
+//! Stores an incoming body: inline if it is small, otherwise as blocks that are replicated while more data arrives.
 //!
-//! A block that was read waits for its share of the node's block memory, and for the upload's window. It does not take the share
-//! earlier, or slow clients could hold all of it. While that memory is used up, an upload holds one block at a time.
+//! After a block has been received, it waits for a slot in the upload's window and for a permit from the node's block
+//! memory. The permit is not acquired earlier, because slow clients could then hold all of that memory. While the
+//! memory is exhausted, each upload holds one block at a time.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,31 +20,32 @@ use trellis_spec::register::Content;
 use trellis_spec::row::{
     Address, Blob, Block, BlockName, BlockReference, Body, Inline, Manifest, NeededBy, Page, PageRef, Row, VersionId,
 };
-use trellis_storage::{Block as NamedBlock, Urgency};
+use trellis_storage::{Block as HashedBlock, Urgency};
 
 use crate::common::support::CoordinatorExt;
 use crate::write_failed;
 
-/// Blocks that a row names by itself; more go to pages.
+/// The maximum number of blocks that a row lists directly. Longer lists are stored in manifest pages.
 pub(crate) const BLOCKS_IN_ROW_MAX: usize = 64;
-/// Blocks that one page of a manifest names.
+/// The number of blocks that one manifest page lists.
 const BLOCKS_IN_PAGE: usize = 1000;
-/// So many blocks are named side by side. With a smaller window an upload would wait for blocks that it cannot send.
-const NAMED_TOGETHER: usize = 4;
+/// The number of blocks that are hashed in parallel. An upload with a smaller window must not wait for a full batch,
+/// because it could never supply one.
+const HASH_BATCH_BLOCKS: usize = 4;
 
-/// For whom blocks are stored.
+/// The object version that the blocks of an upload belong to.
 #[derive(Clone)]
 pub(crate) struct Owner {
-    /// The row that will name them.
+    /// The row that will refer to the blocks.
     pub row: Address,
-    /// For which version.
+    /// The version in that row.
     pub version: VersionId,
-    /// No later stamp will carry that row.
+    /// The row is not proposed under a later stamp than this.
     pub(crate) until_us: u64,
 }
 
-/// A body that is stored.
-pub(crate) struct Ingested {
+/// A stored body with its digests.
+pub(crate) struct StoredBody {
     pub body: Body,
     pub(crate) digests: Digests,
 }
@@ -54,7 +56,7 @@ pub(crate) async fn ingest(
     coordinator: &Arc<Coordinator>,
     owner: &Owner,
     mut incoming: Incoming,
-) -> Result<Ingested, StoreError> {
+) -> Result<StoredBody, StoreError> {
     let limits = &coordinator.limits;
     let mut block = incoming.block(limits.block_bytes).await?;
     let inline_max_bytes = incoming.stored_size(limits.inline_max_bytes as u64);
@@ -64,11 +66,11 @@ pub(crate) async fn ingest(
             digest: BlockName::of(&block),
             bytes: Some(Blob::from(&block[..])),
         });
-        return Ok(Ingested { body, digests });
+        return Ok(StoredBody { body, digests });
     }
     let mut upload = BlockUpload::new(coordinator.clone(), owner.clone());
     while !block.is_empty() {
-        let urgency = if incoming.is_taken() || limits.upload_window_blocks < NAMED_TOGETHER {
+        let urgency = if incoming.is_taken() || limits.upload_window_blocks < HASH_BATCH_BLOCKS {
             Urgency::Now
         } else {
             Urgency::WithOthers
@@ -76,14 +78,14 @@ pub(crate) async fn ingest(
         upload.push(block, urgency).await?;
         block = incoming.block(limits.block_bytes).await?;
     }
-    // The rest of the body is hashed meanwhile.
+    // The digests of the body are computed concurrently.
     let blocks = upload.finish().await?;
     let digests = incoming.end().await?;
     let body = list_blocks(coordinator, owner, blocks).await?;
-    Ok(Ingested { body, digests })
+    Ok(StoredBody { body, digests })
 }
 
-/// Names blocks in the row itself, or in the pages of a manifest if there are many.
+/// Lists the blocks in the row itself or, if there are too many, in the pages of a manifest.
 async fn list_blocks(coordinator: &Coordinator, owner: &Owner, blocks: Vec<Block>) -> Result<Body, StoreError> {
     if blocks.len() <= BLOCKS_IN_ROW_MAX {
         return Ok(Body::Blocks(blocks));
@@ -104,8 +106,8 @@ async fn list_blocks(coordinator: &Coordinator, owner: &Owner, blocks: Vec<Block
     Ok(Body::Paged(PageRef { manifest, page_bytes }))
 }
 
-/// Writes the pages of a manifest, which are immutable and are read only through the row that refers to them. They need no
-/// deadline, because a page that arrives late is collected like any other page of a dead version.
+/// Writes the pages of a manifest, which are immutable and are read only through the row that refers to them. They need
+/// no deadline, because a page that arrives late is collected like any other page of a dead version.
 pub(crate) async fn write_pages(
     coordinator: &Coordinator,
     manifest: VersionId,
@@ -123,14 +125,14 @@ pub(crate) async fn write_pages(
     try_join_all(writes).await.map(drop).map_err(write_failed)
 }
 
-type Pending = oneshot::Receiver<Result<Stored, BlockFailure>>;
+type PendingBlock = oneshot::Receiver<Result<Stored, BlockFailure>>;
 
-/// Blocks of one upload on their way to their replicas.
+/// The stored and in-flight blocks of one upload.
 struct BlockUpload {
     coordinator: Arc<Coordinator>,
     owner: Owner,
     stored: Vec<Block>,
-    pending: VecDeque<Pending>,
+    pending: VecDeque<PendingBlock>,
 }
 
 impl BlockUpload {
@@ -143,19 +145,23 @@ impl BlockUpload {
         }
     }
 
-    /// Sends one more block; waits while the window is full, and while the next block would find no room.
+    /// Starts storing a block. Waits while the window is full, and while there is no memory for the next block.
     #[boxed]
     async fn push(&mut self, data: Bytes, urgency: Urgency) -> Result<(), StoreError> {
         while self.pending.len() >= self.coordinator.limits.upload_window_blocks.max(1) {
             self.wait_for_one().await?;
         }
-        let room = self.coordinator.block_room(data.len()).await.map_err(block_failed)?;
+        let permit = self
+            .coordinator
+            .reserve_block_memory(data.len())
+            .await
+            .map_err(block_failed)?;
         let (coordinator, owner) = (self.coordinator.clone(), self.owner.clone());
         let (done, pending) = oneshot::channel();
-        // A task of its own, so that naming and sending one block goes on while the next one is read and hashed.
+        // A separate task hashes and sends this block while the next one is being received.
         let store = async move {
-            let stored = match coordinator.name_block(data, urgency).await {
-                Ok(block) => store(&coordinator, owner, block, room).await,
+            let stored = match coordinator.hash_block(data, urgency).await {
+                Ok(block) => store(&coordinator, owner, block, permit).await,
                 Err(error) => Err(error.into()),
             };
             let _ = done.send(stored);
@@ -189,8 +195,8 @@ impl BlockUpload {
 async fn store(
     coordinator: &Coordinator,
     owner: Owner,
-    block: NamedBlock,
-    room: OwnedSemaphorePermit,
+    block: HashedBlock,
+    permit: OwnedSemaphorePermit,
 ) -> Result<Stored, BlockFailure> {
     let Owner { row, version, until_us } = owner;
     let reference = BlockReference {
@@ -199,10 +205,10 @@ async fn store(
         version,
         until: until_us,
     };
-    coordinator.store_block(reference, block, room).await
+    coordinator.store_block(reference, block, permit).await
 }
 
-/// What a block that could not be stored or fetched is to a client.
+/// Converts a failure to store or fetch a block into the error for the client.
 pub(crate) fn block_failed(failure: impl Into<BlockFailure>) -> StoreError {
     let BlockFailure { error, cause } = failure.into();
     if let (BlockError::Unreached, Some(cause)) = (error, cause) {

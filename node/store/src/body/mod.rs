@@ -1,5 +1,5 @@
 //! Object bodies: splitting them into blocks, and reading them back.
 
-pub mod blocks_out;
+pub mod download;
 pub(crate) mod ingest;
 pub mod parts;

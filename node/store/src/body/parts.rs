@@ -7,31 +7,33 @@ use trellis_s3api::error::StoreError;
 use trellis_s3api::object::{Etag, Timestamp};
 use trellis_s3api::store::Rest;
 use trellis_s3api::store::multipart::PartInfo;
-use trellis_spec::listing::Counted;
+use trellis_spec::listing::ReplyFilter;
 use trellis_spec::register::OpId;
 use trellis_spec::row::{Address, Part, Placement, Row, RowKey, UploadId, successor};
 
 use crate::object::attributes::{self, Headers};
 use crate::read_failed;
 
-/// A part's row and where it is.
+/// The row of a part, with its address.
 pub struct StoredPart {
     pub address: Address,
     pub op: OpId,
+    /// Orders the writes of one part number: each exceeds those that had finished before it started.
     pub turn: u32,
     /// As stored: the ETag and the checksums may be encrypted.
     pub info: PartInfo,
     pub checksums: Headers,
 }
 
-/// All parts of an upload with numbers above `after`: the newest of each number. A page at least, if there are any.
+/// The stored parts of an upload with numbers above `after`, grouped by number. Returns more than `limit` numbers
+/// unless the listing ends first.
 pub async fn stored_parts(
     coordinator: &Coordinator,
     upload: UploadId,
     after: u16,
     limit: usize,
 ) -> Result<(BTreeMap<u16, Vec<StoredPart>>, Rest), StoreError> {
-    let to = successor(&Address::parts_from(upload, 0)).expect("a table's letter is below 0xff");
+    let to = successor(&Address::parts_from(upload, 0)).expect("table tags are below 0xff");
     let from = Address::parts_from(upload, after.saturating_add(1));
     parts_between(coordinator, upload, from, to, limit).await
 }
@@ -55,7 +57,11 @@ pub(crate) async fn parts_between(
             limit: rows,
             gate: None,
         };
-        let page = coordinator.list(&span, Counted::All).await.map_err(read_failed)?.page;
+        let page = coordinator
+            .list(&span, ReplyFilter::All)
+            .await
+            .map_err(read_failed)?
+            .page;
         for (key, accepted) in page.rows {
             if let Some(row) = accepted.content.live().and_then(Row::part) {
                 parts
@@ -65,7 +71,7 @@ pub(crate) async fn parts_between(
             }
         }
         match page.bound {
-            // One number more than asked for, so that the last one asked for is complete.
+            // Stop only beyond the limit, so that all rows of the last requested number are included.
             Some(_) if parts.len() > limit => return Ok((parts, Rest::More)),
             Some(bound) => from = bound,
             None => return Ok((parts, Rest::End)),
@@ -73,7 +79,7 @@ pub(crate) async fn parts_between(
     }
 }
 
-/// The part that counts of those stored under one number. Of two that were stored at the same time, either may.
+/// The current part among those stored under one number. Of two concurrent uploads, either may win.
 pub(crate) fn newest(versions: &[StoredPart]) -> Option<&StoredPart> {
     versions.iter().max_by_key(|part| (part.turn, part.op))
 }

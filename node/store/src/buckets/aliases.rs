@@ -1,4 +1,4 @@
-//! Further names of a bucket: under each it is found like under its own, by S3 clients and as a website.
+//! Bucket aliases: additional names that work like the original name, both in S3 requests and for websites.
 
 use std::collections::BTreeMap;
 
@@ -14,15 +14,20 @@ use crate::common::support::{CoordinatorExt, system_table};
 use crate::write_failed;
 
 impl Buckets {
-    /// Gives a bucket one more name.
+    /// Adds an alias to a bucket.
     pub async fn add_alias(&self, bucket: &BucketInfo, alias: &BucketName) -> Result<(), StoreError> {
         let id = bucket_id(bucket);
         self.active_bucket(id).await?;
-        let taken = self.taken(alias).await?;
-        if taken.as_ref().and_then(|taken| taken.content.live()).and_then(name_row) == Some(id) {
+        let existing = self.read_name_row(alias).await?;
+        if existing
+            .as_ref()
+            .and_then(|existing| existing.content.live())
+            .and_then(name_row)
+            == Some(id)
+        {
             return Ok(());
         }
-        let guard = match self.name_is_taken(&bucket.owner, taken).await {
+        let guard = match self.guard_for_name(&bucket.owner, existing).await {
             Err(StoreError::BucketAlreadyOwnedByYou) => return Err(StoreError::BucketAlreadyExists),
             guard => guard?,
         };
@@ -30,9 +35,9 @@ impl Buckets {
         self.swap_name(alias, Swap { guard, content }).await
     }
 
-    /// Takes such a name away. The name under which the bucket was created stays.
+    /// Removes an alias. The name under which the bucket was created cannot be removed.
     pub async fn remove_alias(&self, bucket: &BucketInfo, alias: &BucketName) -> Result<(), StoreError> {
-        let named = self.named(alias).await?;
+        let named = self.resolve_name(alias).await?;
         let (op, _) = named
             .filter(|(_, id)| *id == bucket_id(bucket) && *alias != bucket.name)
             .ok_or(StoreError::NoSuchBucket)?;
@@ -46,7 +51,7 @@ impl Buckets {
             .coordinator
             .swap(&target, self.coordinator.fresh_op(), swap, u64::MAX)
             .await;
-        // Also after a failure: what was known of it may be over.
+        // Evict the entry even after a failure, because the swap may have taken effect.
         self.cache.remove(name);
         match swapped.map_err(write_failed)? {
             Swapped::Written(_) => Ok(()),
@@ -54,7 +59,7 @@ impl Buckets {
         }
     }
 
-    /// All names of all buckets, their own included, by the id of the bucket.
+    /// The original names and aliases of all buckets, by bucket ID.
     pub async fn names_of_buckets(&self) -> Result<BTreeMap<[u8; 16], Vec<String>>, StoreError> {
         let mut names: BTreeMap<[u8; 16], Vec<String>> = BTreeMap::new();
         for (key, row) in system_table(&self.coordinator, b"n").await? {

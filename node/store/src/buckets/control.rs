@@ -1,7 +1,7 @@
 //! Reads the system rows that authorise a request: names, buckets, access keys and encryption keys.
 //!
-//! They are read from a quorum. If none can be reached, an [offline candidate](offline) in a bucket that allows it uses a
-//! replica in reach instead.
+//! They are read from a quorum. If no quorum is reachable, an [offline candidate](offline) in a bucket that allows it
+//! uses a reachable replica instead.
 
 use trellis_cluster::{ClusterError, Coordinator, Found, Replicas, Target};
 use trellis_env::boxed;
@@ -47,7 +47,8 @@ pub(crate) async fn read_control(
     found.map_err(read_failed)
 }
 
-/// The staleness that the request's bucket tolerates, according to a replica in reach; `None` if the request needs a quorum.
+/// The staleness that the request's bucket tolerates, according to a reachable replica; `None` if the request needs a
+/// quorum.
 async fn offline_limit_ms(coordinator: &Coordinator, candidate: &Candidate) -> Option<u64> {
     for name in &candidate.names {
         let target = Target::of(Address::name(name.as_str()));

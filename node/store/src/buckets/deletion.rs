@@ -1,20 +1,22 @@
-//! Deleting a bucket: carries out the steps of `trellis_spec::gate::Deletion`.
+//! Deletes a bucket by executing the steps of `trellis_spec::gate::Deletion`.
 //!
-//! Only objects, versions, delete markers and live K2V values keep a bucket from being deleted. Uploads that nobody completed
-//! go with it, and the collector gives the space of their parts back (`trellis_spec::block::Dead::with_bucket`).
+//! Only objects, versions, delete markers and live K2V values prevent the deletion. Incomplete multipart uploads are
+//! deleted with the bucket, and the garbage collector reclaims the space of their parts
+//! (`trellis_spec::block::Dead::with_bucket`).
 
 use futures_util::future::join_all;
 use trellis_cluster::item_keys::ItemRange;
-use trellis_cluster::{ClusterError, ItemClient, Target, watched};
+use trellis_cluster::{ClusterError, ItemClient, Target, recorded};
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::store::items::KeyRange;
 use trellis_spec::gate::{
-    DeletionInput, DeletionOutcome, DeletionStep, Emptiness, Fate, Gate, GateState, Held, Swapped, may_decide,
+    DeletionDecision, DeletionInput, DeletionOutcome, DeletionStep, Emptiness, Gate, GateOutcome, GateState,
+    SwapOutcome, may_decide,
 };
-use trellis_spec::listing::Counted;
+use trellis_spec::listing::ReplyFilter;
 use trellis_spec::recovery::Recovery;
 use trellis_spec::register::{Content, OpId};
 use trellis_spec::row::{Address, BucketId, BucketState, Guard, RowKey, Swap};
@@ -28,18 +30,18 @@ use crate::common::index::BucketIndex;
 use crate::common::support::{CoordinatorExt, require_reconciled};
 use crate::{read_failed, write_failed};
 
-/// Rows that one deletion settles because they stood in its way.
+/// The maximum number of unconfirmed rows that a deletion settles after they have blocked it.
 const UNCONFIRMED_MAX: usize = 8;
 
 impl Buckets {
-    /// Deletes a bucket without objects.
+    /// Deletes a bucket if it is empty.
     #[boxed]
     pub(crate) async fn remove_bucket(&self, bucket: &BucketInfo) -> Result<(), StoreError> {
         let id = bucket_id(bucket);
         require_reconciled(&self.coordinator).await?;
         let (me, recovery) = (self.coordinator.fresh_op(), self.coordinator.recovery.now());
-        let mut deletion = watched::deletion(self.coordinator.replica.recorder(), id);
-        let mut doubtful = Vec::new();
+        let mut deletion = recorded::deletion(self.coordinator.replica.recorder(), id);
+        let mut unconfirmed = Vec::new();
         let view = || {
             let shards = self.coordinator.shard_maps.of(id).gates().into_iter();
             let index = shards.map(|shard| self.coordinator.place(&BucketIndex::from_id(shard).placement()).view);
@@ -61,21 +63,23 @@ impl Buckets {
                 }
                 DeletionStep::SetGate(state) => {
                     closed_under = view();
-                    DeletionInput::Gate(self.hold_gate(id, open, state).await?)
+                    DeletionInput::Gate(self.write_gates(id, open, state).await?)
                 }
                 DeletionStep::List(ballot) => match self.find_contents(id, open, ballot).await {
                     Ok(Some(rows)) => {
-                        doubtful = rows;
+                        unconfirmed = rows;
                         DeletionInput::Listed(Emptiness::Live)
                     }
                     Ok(None) => DeletionInput::Listed(Emptiness::Empty),
                     Err(_) if view() != closed_under => DeletionInput::View,
                     Err(error) => return Err(error),
                 },
-                DeletionStep::Decide(fate) => DeletionInput::Swapped(self.decide_bucket(id, me, fate, recovery).await?),
+                DeletionStep::Decide(decision) => {
+                    DeletionInput::Swapped(self.decide_bucket(id, me, decision, recovery).await?)
+                }
                 DeletionStep::Done(DeletionOutcome::Deleted) => break,
                 DeletionStep::Done(DeletionOutcome::NotEmpty) => {
-                    self.settle_unconfirmed(id, doubtful).await;
+                    self.settle_unconfirmed(id, unconfirmed).await;
                     return Err(StoreError::BucketNotEmpty);
                 }
                 DeletionStep::Done(DeletionOutcome::Overtaken) => return Err(StoreError::SlowDown),
@@ -83,68 +87,70 @@ impl Buckets {
             step = deletion.on(input);
         }
         self.cache.remove(&bucket.name);
-        self.free_name(bucket, id).await;
+        self.release_name(bucket, id).await;
         Ok(())
     }
 
-    /// Also returns the bucket's gate while it is open. Its settings cannot change as long as the claim holds.
-    async fn claim_bucket(&self, id: BucketId, me: OpId) -> Result<(Swapped, Gate), StoreError> {
+    /// Claims the bucket for the deletion `me`. Also returns the open state of the bucket's gate, which is stable
+    /// because the settings cannot change while the claim holds.
+    async fn claim_bucket(&self, id: BucketId, me: OpId) -> Result<(SwapOutcome, Gate), StoreError> {
         let mut stored = self.stored_bucket(id).await?.ok_or(StoreError::NoSuchBucket)?;
         if stored.row.bucket.state == BucketState::Deleted {
             return Err(StoreError::NoSuchBucket);
         }
         stored.row.claim(me, self.coordinator.now_ms());
         let open = open_gate(&stored.row.settings);
-        Ok((self.swapped(stored.op, me, stored.row).await?, open))
+        Ok((self.swap_row(stored.op, me, stored.row).await?, open))
     }
 
-    /// `recovery` is the state at the start of the deletion.
+    /// Records the decision in the bucket's row, if the claim still holds. `recovery` is the state at the start of the
+    /// deletion.
     async fn decide_bucket(
         &self,
         id: BucketId,
         me: OpId,
-        fate: Fate,
+        decision: DeletionDecision,
         recovery: Recovery,
-    ) -> Result<Swapped, StoreError> {
+    ) -> Result<SwapOutcome, StoreError> {
         let Some(mut stored) = self.stored_bucket(id).await? else {
-            return Ok(Swapped::Lost);
+            return Ok(SwapOutcome::Lost);
         };
         match stored.row.bucket.state {
             BucketState::Deleting { by, .. } if may_decide::<NodeRules>(by, me) => {}
-            BucketState::Active | BucketState::Deleting { .. } | BucketState::Deleted => return Ok(Swapped::Lost),
+            BucketState::Active | BucketState::Deleting { .. } | BucketState::Deleted => return Ok(SwapOutcome::Lost),
         }
-        stored.row.bucket.state = match fate {
-            Fate::Active => BucketState::Active,
+        stored.row.bucket.state = match decision {
+            DeletionDecision::Active => BucketState::Active,
             // A forced layout may have lost the closed gates, or hidden some contents.
-            Fate::Deleted if !recovery.proves_absence::<NodeRules>(self.coordinator.recovery.now()) => {
-                return Ok(Swapped::Lost);
+            DeletionDecision::Deleted if !recovery.proves_absence::<NodeRules>(self.coordinator.recovery.now()) => {
+                return Ok(SwapOutcome::Lost);
             }
-            Fate::Deleted => BucketState::Deleted,
+            DeletionDecision::Deleted => BucketState::Deleted,
         };
-        // The guard names the claim that was just read: if another deletion takes over meanwhile, it fails.
-        self.swapped(stored.op, self.coordinator.fresh_op(), stored.row).await
+        // The guard requires the claim that was just read, so the swap fails if another deletion has taken over.
+        self.swap_row(stored.op, self.coordinator.fresh_op(), stored.row).await
     }
 
-    async fn swapped(&self, current: OpId, op: OpId, row: BucketRow) -> Result<Swapped, StoreError> {
+    async fn swap_row(&self, current: OpId, op: OpId, row: BucketRow) -> Result<SwapOutcome, StoreError> {
         let ballot = self.swap_bucket(current, op, row).await?;
-        Ok(ballot.map_or(Swapped::Lost, Swapped::Under))
+        Ok(ballot.map_or(SwapOutcome::Lost, SwapOutcome::Under))
     }
 
-    async fn hold_gate(&self, id: BucketId, open: Gate, state: GateState) -> Result<Held, StoreError> {
+    async fn write_gates(&self, id: BucketId, open: Gate, state: GateState) -> Result<GateOutcome, StoreError> {
         let (index, items) = tokio::join!(
             self.set_gate(id, state.gate.combined(open), state.ballot),
             self.set_item_gates(id, state.gate.is_closed(), state.ballot)
         );
         match index.and(items) {
-            Ok(()) => Ok(Held::Set),
-            // Too few took it: either something newer stands there, or they cannot be reached. Nothing is decided.
-            Err(ClusterError::Unknown) => Ok(Held::Newer),
+            Ok(()) => Ok(GateOutcome::Set),
+            // Too few replicas accepted the gate: the others hold a newer one or are unreachable. Nothing is decided.
+            Err(ClusterError::Unknown) => Ok(GateOutcome::Newer),
             Err(error) => Err(write_failed(error)),
         }
     }
 
-    /// Looks for live objects, as replicas see them whose gate this deletion closed. If there are any, gives those of them
-    /// that are not on a majority.
+    /// Searches for live contents on the replicas whose gates this deletion has closed. Returns `None` if the bucket is
+    /// empty, and otherwise the rows found that are not on a majority.
     async fn find_contents(&self, id: BucketId, open: Gate, ballot: Stamp) -> Result<Option<Vec<RowKey>>, StoreError> {
         let index = BucketIndex::from_id(id);
         let found = match self.find_live_rows(index, index.objects_from(b""), ballot).await? {
@@ -168,12 +174,12 @@ impl Buckets {
         loop {
             let listed = self
                 .coordinator
-                .list_as_it_is(&span, Counted::GateClosedUnder(ballot))
+                .list_as_it_is(&span, ReplyFilter::GateClosedUnder(ballot))
                 .await;
             let page = listed.map_err(read_failed)?.page;
             if page.emptiness::<NodeRules>() == Emptiness::Live {
-                let doubtful = page.live().filter(|(key, _)| page.suspects.contains(key));
-                return Ok(Some(doubtful.map(|(key, _)| key.clone()).collect()));
+                let unconfirmed = page.live().filter(|(key, _)| page.suspects.contains(key));
+                return Ok(Some(unconfirmed.map(|(key, _)| key.clone()).collect()));
             }
             match &page.bound {
                 Some(bound) => span.from = bound.clone(),
@@ -182,13 +188,14 @@ impl Buckets {
         }
     }
 
-    /// Settles what stood in the way on few replicas, now that the bucket is in use again. It may be what is left of a
-    /// write that nobody acknowledged, on a replica that is never among the first to answer a listing through this
-    /// node: then the bucket would not be empty, and not show what is in it either.
-    async fn settle_unconfirmed(&self, id: BucketId, doubtful: Vec<RowKey>) {
-        let reads = doubtful.into_iter().take(UNCONFIRMED_MAX).map(|key| async move {
+    /// After a failed deletion, settles the blocking rows that only a minority holds.
+    ///
+    /// Such a row may be left over from an unacknowledged write, on a replica that is never among the first to reply to
+    /// this node's listings. The bucket would then appear empty and still be impossible to delete.
+    async fn settle_unconfirmed(&self, id: BucketId, unconfirmed: Vec<RowKey>) {
+        let reads = unconfirmed.into_iter().take(UNCONFIRMED_MAX).map(|key| async move {
             let target = BucketIndex::from_id(id).row(key);
-            // What cannot be settled now stands in the way of the next deletion too.
+            // A row that cannot be settled now also blocks the next deletion, which retries this.
             let _ = self.coordinator.read_from_all(&target).await;
         });
         join_all(reads).await;
@@ -201,9 +208,10 @@ impl Buckets {
         }
     }
 
-    /// The name goes last; what fails here is made up for by the next request that creates a bucket of that name.
-    async fn free_name(&self, bucket: &BucketInfo, id: BucketId) {
-        let Ok(Some((op, named))) = self.named(&bucket.name).await else {
+    /// Releases the name as the last step. If this fails, the next request that creates a bucket with the name takes it
+    /// over.
+    async fn release_name(&self, bucket: &BucketInfo, id: BucketId) {
+        let Ok(Some((op, named))) = self.resolve_name(&bucket.name).await else {
             return;
         };
         if named == id {

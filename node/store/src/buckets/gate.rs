@@ -25,35 +25,35 @@ use crate::write_failed;
 /// The number of shards whose gates are written concurrently.
 const CONCURRENT_GATES: usize = 128;
 
-/// What was found behind a closed gate.
-pub(crate) enum BehindGate {
-    /// The bucket is in use: try again.
-    Open,
-    /// It is gone.
-    Gone,
+/// The state of a bucket whose gate was found closed.
+pub(crate) enum BucketStatus {
+    /// The bucket is active, so the request can be retried.
+    Active,
+    /// The bucket has been deleted.
+    Deleted,
 }
 
 impl Buckets {
-    /// What was read of a bucket counts unless its gate was closed and it turns out to be gone. A majority of the gates
-    /// of a deleted bucket is closed, so no quorum misses it.
+    /// Validates a read: fails if it saw a closed gate and the bucket has been deleted. The gate of a deleted bucket is
+    /// closed on a majority, so every quorum sees it.
     pub(crate) async fn check_gate(&self, bucket: &BucketInfo, gate: Gate) -> Result<(), StoreError> {
         match gate.is_closed() {
             false => Ok(()),
-            // Boxed, or every read would carry room for it.
+            // Boxed, so that other reads do not carry its state.
             true => match Box::pin(self.reopen(bucket)).await? {
-                Some(BehindGate::Open) | None => Ok(()),
-                Some(BehindGate::Gone) => Err(Box::pin(self.gone(bucket)).await),
+                Some(BucketStatus::Active) | None => Ok(()),
+                Some(BucketStatus::Deleted) => Err(Box::pin(self.deleted_error(bucket)).await),
             },
         }
     }
 
-    /// A write was refused by closed gates: is the bucket gone, or was a deletion undone or abandoned? A minority may hold
-    /// what was written, so if this cannot be found out, the outcome is unknown.
-    pub(crate) async fn look_behind_gate(&self, bucket: &BucketInfo) -> Result<BehindGate, StoreError> {
-        const LOOKS: u32 = 20;
-        for _ in 0..LOOKS {
+    /// After closed gates have rejected a write, determines whether the bucket was deleted, or the deletion was undone
+    /// or abandoned. If that cannot be determined, the outcome of the write is unknown, because a minority may hold it.
+    pub(crate) async fn resolve_closed_gate(&self, bucket: &BucketInfo) -> Result<BucketStatus, StoreError> {
+        const CHECKS: u32 = 20;
+        for _ in 0..CHECKS {
             match self.reopen(bucket).await {
-                Ok(Some(behind)) => return Ok(behind),
+                Ok(Some(status)) => return Ok(status),
                 Ok(None) => self.coordinator.env.clock.sleep(Duration::from_millis(100)).await,
                 Err(_) => break,
             }
@@ -61,44 +61,45 @@ impl Buckets {
         Err(StoreError::OutcomeUnknown)
     }
 
-    /// What to tell a client whose request ended at a closed gate and changed nothing. Seldom needed, so that its state lies
-    /// on the heap, not in that of every request.
-    pub(crate) fn kept_out<'a>(&'a self, bucket: &'a BucketInfo) -> Boxed<'a, StoreError> {
+    /// The error for a request that a closed gate stopped before it changed anything. This is rare, so the future is
+    /// boxed to keep other requests small.
+    pub(crate) fn closed_gate_error<'a>(&'a self, bucket: &'a BucketInfo) -> Boxed<'a, StoreError> {
         Box::pin(async move {
-            match self.look_behind_gate(bucket).await {
-                Ok(BehindGate::Gone) => self.gone(bucket).await,
-                Ok(BehindGate::Open) | Err(_) => StoreError::SlowDown,
+            match self.resolve_closed_gate(bucket).await {
+                Ok(BucketStatus::Deleted) => self.deleted_error(bucket).await,
+                Ok(BucketStatus::Active) | Err(_) => StoreError::SlowDown,
             }
         })
     }
 
-    /// The bucket that a request was about is gone. If its name stands for another one by now, the client shall ask
-    /// again: what it found was out of date.
-    pub(super) async fn gone(&self, bucket: &BucketInfo) -> StoreError {
+    /// The error for a request whose bucket has been deleted. If the name now refers to another bucket, the lookup was
+    /// stale and the client is asked to retry.
+    pub(super) async fn deleted_error(&self, bucket: &BucketInfo) -> StoreError {
         self.cache.remove(&bucket.name);
-        match self.named(&bucket.name).await {
+        match self.resolve_name(&bucket.name).await {
             Ok(Some((_, id))) if id != bucket_id(bucket) => StoreError::SlowDown,
             Ok(_) => StoreError::NoSuchBucket,
             Err(error) => error,
         }
     }
 
-    /// The bucket is gone, and with it what was to be written there under this stamp or a later one. A client that was
-    /// shown it before must not hear that it never was.
-    pub(crate) async fn gone_with(&self, bucket: &BucketInfo, target: &Target, stamp: Stamp) -> StoreError {
+    /// The error for a write, under `stamp` or a later one, whose bucket has been deleted. If a reader may have seen
+    /// the write, the outcome is reported as unknown instead of as a failure.
+    pub(crate) async fn deleted_write_error(&self, bucket: &BucketInfo, target: &Target, stamp: Stamp) -> StoreError {
         match self.coordinator.may_have_shown(target, stamp).await {
             true => StoreError::OutcomeUnknown,
-            false => self.gone(bucket).await,
+            false => self.deleted_error(bucket).await,
         }
     }
 
-    /// Opens the gate of a bucket that is in use, undoing a deletion that was abandoned; nothing while one is at work.
-    async fn reopen(&self, bucket: &BucketInfo) -> Result<Option<BehindGate>, StoreError> {
+    /// Opens the gate of an active bucket, first undoing an abandoned deletion. Returns `None` while a deletion is in
+    /// progress.
+    async fn reopen(&self, bucket: &BucketInfo) -> Result<Option<BucketStatus>, StoreError> {
         self.cache.remove(&bucket.name);
         self.reopen_gate(bucket_id(bucket)).await
     }
 
-    pub(super) async fn reopen_gate(&self, id: BucketId) -> Result<Option<BehindGate>, StoreError> {
+    pub(super) async fn reopen_gate(&self, id: BucketId) -> Result<Option<BucketStatus>, StoreError> {
         let recovery = &self.coordinator.recovery;
         if !recovery.now().allows_write::<NodeRules>(recovery.is_metadata_suspect()) {
             // The gate of a rolled-back row would replace a versioned one.
@@ -106,11 +107,11 @@ impl Buckets {
         }
         let stored = self.stored_bucket(id).await?;
         let Some(stored) = stored else {
-            return Ok(Some(BehindGate::Gone));
+            return Ok(Some(BucketStatus::Deleted));
         };
         let open = open_gate(&stored.row.settings);
         match stored.row.bucket.state {
-            BucketState::Deleted => Ok(Some(BehindGate::Gone)),
+            BucketState::Deleted => Ok(Some(BucketStatus::Deleted)),
             BucketState::Active => self.open_gate(id, open, stored.ballot).await.map(Some),
             BucketState::Deleting { since_ms, .. } => {
                 let abandoned_ms = since_ms.saturating_add(self.coordinator.limits.deletion_abandoned_ms);
@@ -127,17 +128,17 @@ impl Buckets {
         }
     }
 
-    async fn open_gate(&self, id: BucketId, open: Gate, ballot: Stamp) -> Result<BehindGate, StoreError> {
+    async fn open_gate(&self, id: BucketId, open: Gate, ballot: Stamp) -> Result<BucketStatus, StoreError> {
         let (index, items) = tokio::join!(self.set_gate(id, open, ballot), self.set_item_gates(id, false, ballot));
         match index.and(items) {
-            // Refused by something newer: the next look will see it.
-            Ok(()) | Err(ClusterError::Unknown) => Ok(BehindGate::Open),
+            // If a newer gate rejected this one, the next check sees it.
+            Ok(()) | Err(ClusterError::Unknown) => Ok(BucketStatus::Active),
             Err(error) => Err(write_failed(error)),
         }
     }
 
-    /// Writes the gates of all shards under the ballot of the bucket row's state that they follow. This node has read or written
-    /// that state, so its cached shard map is at least as new.
+    /// Writes the gates of all shards under the ballot of the bucket row's state that they follow. This node has read
+    /// or written that state, so its cached shard map is at least as new.
     #[boxed]
     pub(super) async fn set_gate(&self, id: BucketId, gate: Gate, ballot: Stamp) -> Result<(), ClusterError> {
         let shards = self.coordinator.shard_maps.of(id).gates().into_iter();
@@ -165,8 +166,8 @@ impl Gatekeeper for Buckets {
     fn behind_gate(&self, bucket: BucketId) -> Boxed<'_, GatedRow> {
         Box::pin(async move {
             match self.reopen_gate(bucket).await {
-                Ok(Some(BehindGate::Gone)) => GatedRow::BucketGone,
-                Ok(Some(BehindGate::Open) | None) | Err(_) => GatedRow::BucketThere,
+                Ok(Some(BucketStatus::Deleted)) => GatedRow::BucketGone,
+                Ok(Some(BucketStatus::Active) | None) | Err(_) => GatedRow::BucketThere,
             }
         })
     }

@@ -1,7 +1,7 @@
-//! Which buckets have K2V items.
+//! Tracks which buckets have K2V items.
 //!
-//! The first write of an item marks the bucket's row, for good. Only a marked bucket has item gates to close when it is
-//! deleted, and item shards to query for its usage.
+//! The first write of an item permanently marks the bucket's row. Only a marked bucket has item gates to close when it
+//! is deleted, and item shards to query for its usage.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -62,12 +62,13 @@ impl Buckets {
     pub(crate) async fn may_have_items(&self, bucket: &BucketInfo) -> Result<bool, StoreError> {
         let id = bucket_id(bucket);
         if !self.marked.contains(id) && Box::pin(self.bucket_by_id(id)).await?.is_none() {
-            return Err(Box::pin(self.gone(bucket)).await);
+            return Err(Box::pin(self.deleted_error(bucket)).await);
         }
         Ok(self.marked.contains(id))
     }
 
-    /// Fails if the bucket has never had items and some node cannot serve them. This explains why a poll found no quorum.
+    /// Fails if the bucket has never had items and some node cannot serve them. This explains why a poll found no
+    /// quorum.
     pub(crate) async fn require_item_support(&self, bucket: &BucketInfo) -> Result<(), StoreError> {
         match self.marked.contains(bucket_id(bucket)) {
             true => Ok(()),
@@ -87,20 +88,20 @@ impl Buckets {
     async fn mark(&self, bucket: &BucketInfo) -> Result<(), StoreError> {
         let (id, coordinator) = (bucket_id(bucket), &self.coordinator);
         let deadline = Duration::from_millis(coordinator.limits.request_deadline_ms);
-        let turn = coordinator.env.timeout(deadline, self.marked.marking.lock()).await;
-        let _turn = turn.map_err(|_| StoreError::SlowDown)?;
+        let guard = coordinator.env.timeout(deadline, self.marked.marking.lock()).await;
+        let _guard = guard.map_err(|_| StoreError::SlowDown)?;
         if self.marked.contains(id) {
             return Ok(());
         }
         for _ in 0..MARK_ATTEMPTS {
             let Some(stored) = self.stored_bucket(id).await? else {
-                return Err(self.gone(bucket).await);
+                return Err(self.deleted_error(bucket).await);
             };
             if stored.row.has_items() {
                 return Ok(());
             }
             if stored.row.bucket.state != BucketState::Active {
-                return Err(self.kept_out(bucket).await);
+                return Err(self.closed_gate_error(bucket).await);
             }
             require_format(coordinator, SINCE_ITEMS).await?;
             let marked = stored.row.with_items();
@@ -120,7 +121,7 @@ impl Buckets {
         Err(StoreError::SlowDown)
     }
 
-    /// Those of the buckets that are known to be marked.
+    /// The subset of `ids` that is known to be marked.
     pub(super) fn marked_among(&self, ids: &[BucketId]) -> BTreeSet<BucketId> {
         ids.iter().copied().filter(|id| self.marked.contains(*id)).collect()
     }

@@ -1,4 +1,5 @@
-//! Pauses the lifecycle rules that a forced layout may have restored, until they are [confirmed](LifecycleConfirmation).
+//! Pauses the lifecycle rules that a forced layout may have restored, until they are
+//! [confirmed](LifecycleConfirmation).
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -29,7 +30,7 @@ impl Buckets {
         &self,
         bucket: &BucketInfo,
     ) -> Result<Option<Arc<Settings>>, StoreError> {
-        let known = self.find_known(&bucket.name).await?;
+        let known = self.find_cached(&bucket.name).await?;
         if known.info.id != bucket.id {
             return Err(StoreError::NoSuchBucket);
         }
@@ -107,7 +108,7 @@ impl Buckets {
         let mut paused = BTreeSet::new();
         for bucket in self.listed_buckets().await? {
             if bucket.has_settings {
-                self.coordinator.rest(1).await;
+                self.coordinator.throttle_steps(1).await;
                 if self.is_lifecycle_paused(&bucket.info).await? {
                     paused.insert(bucket.info.name);
                 }

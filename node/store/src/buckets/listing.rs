@@ -1,7 +1,7 @@
 //! Listing buckets, in time proportional to their number.
 //!
-//! Names are stored in order and point to bucket rows, which are stored by ID. A complete listing reads both tables. A short page
-//! reads a range of names and then only the buckets that they point to.
+//! Names are stored in order and point to bucket rows, which are stored by ID. A complete listing reads both tables. A
+//! short page reads a range of names and then only the buckets that they point to.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use trellis_s3api::error::StoreError;
 use trellis_s3api::settings::Settings;
 use trellis_s3api::store::Rest;
 use trellis_s3api::store::scan::{BucketPage, BucketScan};
-use trellis_spec::listing::Counted;
+use trellis_spec::listing::ReplyFilter;
 use trellis_spec::row::{Address, BucketId, BucketState, Placement, RowKey, successor};
 
 use super::{Buckets, info, name_row};
@@ -50,7 +50,8 @@ impl Buckets {
         Ok(listed.into_iter().map(|bucket| bucket.info).collect())
     }
 
-    /// The wanted buckets with their settings, ordered by name. Only buckets that have settings need another read.
+    /// The buckets that match `wanted` with their settings, ordered by name. Only buckets that have settings need
+    /// another read.
     pub async fn buckets_with_settings(
         &self,
         wanted: impl Fn(&BucketInfo) -> bool,
@@ -78,13 +79,13 @@ impl Buckets {
         stream::iter(reads).buffered(CONCURRENT_READS).try_collect().await
     }
 
-    /// The settings as a quorum has them now. Bypasses the cache, which a listing would flood.
+    /// Reads the settings from a quorum. Bypasses the cache, which a listing would flood.
     pub async fn settings_now(&self, bucket: &BucketInfo) -> Result<Arc<Settings>, StoreError> {
         let stored = self.stored_bucket(bucket_id(bucket)).await?;
         Ok(stored.map(|stored| stored.row.settings).unwrap_or_default())
     }
 
-    /// Reads both tables concurrently.
+    /// All buckets, ordered by name. The tables of names and of buckets are read concurrently.
     pub(super) async fn listed_buckets(&self) -> Result<Vec<ListedBucket>, StoreError> {
         let (names, rows) = tokio::join!(
             system_table(&self.coordinator, b"n"),
@@ -114,7 +115,8 @@ impl Buckets {
         Ok(scan.page_of(self.buckets_of(caller).await?))
     }
 
-    /// The page, if the first names of its range fill it or are the only ones.
+    /// Builds a page from the first names in its range. Returns `None` if they do not fill the page and more names
+    /// remain.
     pub async fn short_page(&self, caller: &AccessKey, scan: &BucketScan) -> Result<Option<BucketPage>, StoreError> {
         let (names, rest) = self.first_names(scan).await?;
         let reads = names.into_iter().map(|(key, id)| async move {
@@ -139,7 +141,7 @@ impl Buckets {
     /// The first name rows in the range of a page.
     async fn first_names(&self, scan: &BucketScan) -> Result<(Vec<(RowKey, BucketId)>, Rest), StoreError> {
         let prefix = Address::name(&scan.prefix).key;
-        let to = successor(&prefix).expect("a table's letter is below 0xff");
+        let to = successor(&prefix).expect("table tags are below 0xff");
         let after = scan
             .after
             .as_ref()
@@ -157,7 +159,7 @@ impl Buckets {
         };
         let page = self
             .coordinator
-            .list(&span, Counted::All)
+            .list(&span, ReplyFilter::All)
             .await
             .map_err(read_failed)?
             .page;

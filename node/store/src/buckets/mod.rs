@@ -1,4 +1,8 @@
-//! Buckets and their names: rows of the system partition, changed by compare-and-swap.
+//! Buckets and their names, which are rows of the system partition.
+//!
+//! A bucket's row is stored by ID, and is visible to clients only while a name row points to it. After their creation,
+//! both change only by compare-and-swap. Lookups are cached for `limits.control_cache_ms`; the gates on the
+//! replicas keep a stale entry from hiding a deletion.
 
 mod aliases;
 pub(crate) mod control;
@@ -9,9 +13,9 @@ mod items;
 mod lifecycle;
 mod listing;
 mod pending;
+pub(crate) mod permissions;
 pub(crate) mod quota;
 mod reconcile;
-pub(crate) mod rights;
 pub mod row;
 mod settings;
 pub mod shards;
@@ -33,7 +37,7 @@ use trellis_spec::register::{Accepted, Content, Fetch, OpId};
 use trellis_spec::row::{self as rows, Address, BucketId, BucketState, Guard, Row, Swap};
 use trellis_spec::stamp::Stamp;
 
-use crate::common::cache::{Cache, Remembered};
+use crate::common::cache::{Cache, Lookup};
 use crate::common::credentials::CredentialCache;
 use crate::common::ids::digest;
 use crate::common::index::BucketIndex;
@@ -45,16 +49,16 @@ use lifecycle::PausedLifecycles;
 use row::BucketRow;
 use versioning::VersionedBucket;
 
-/// What is remembered of a bucket.
+/// The cached state of a bucket.
 #[derive(Clone)]
-pub(crate) struct KnownBucket {
+pub(crate) struct CachedBucket {
     pub info: BucketInfo,
     pub settings: Arc<Settings>,
     pub versioned: Option<VersionedBucket>,
     lifecycle_confirmation: LifecycleConfirmation,
 }
 
-/// A bucket's row and how it got there.
+/// A bucket's row, with the operation and the ballot that wrote it.
 pub(crate) struct StoredBucket {
     pub row: BucketRow,
     pub op: OpId,
@@ -65,7 +69,7 @@ pub(crate) struct StoredBucket {
 #[derive(Clone)]
 pub struct Buckets {
     coordinator: Arc<Coordinator>,
-    cache: Arc<Cache<BucketName, KnownBucket>>,
+    cache: Arc<Cache<BucketName, CachedBucket>>,
     credentials: Arc<CredentialCache>,
     marked: Arc<MarkedBuckets>,
     paused_lifecycles: Arc<PausedLifecycles>,
@@ -82,29 +86,29 @@ impl Buckets {
         }
     }
 
-    /// The bucket of that name; remembered for a while.
+    /// Looks up a bucket by name, through the cache.
     #[boxed]
     pub(crate) async fn find_bucket(&self, name: &BucketName) -> Result<BucketInfo, StoreError> {
-        self.find_known(name).await.map(|known| known.info)
+        self.find_cached(name).await.map(|known| known.info)
     }
 
-    /// The same with its settings.
-    async fn find_known(&self, name: &BucketName) -> Result<KnownBucket, StoreError> {
+    /// Like [`Self::find_bucket`], but also returns the settings.
+    async fn find_cached(&self, name: &BucketName) -> Result<CachedBucket, StoreError> {
         match self.cache.get(name) {
-            Remembered::Fresh(known) => Ok(known),
-            Remembered::Aging(known) => {
+            Lookup::Fresh(known) => Ok(known),
+            Lookup::NeedsRefresh(known) => {
                 let (this, name) = (self.clone(), name.clone());
                 self.coordinator.spawn_refresh(
                     "bucket-renewal",
-                    async move { this.look_bucket_up(&name).await.map(drop) },
+                    async move { this.look_up_bucket(&name).await.map(drop) },
                 );
                 Ok(known)
             }
-            Remembered::Nothing => self.look_bucket_up(name).await,
+            Lookup::Miss => self.look_up_bucket(name).await,
         }
     }
 
-    async fn look_bucket_up(&self, name: &BucketName) -> Result<KnownBucket, StoreError> {
+    async fn look_up_bucket(&self, name: &BucketName) -> Result<CachedBucket, StoreError> {
         let since = self.cache.now();
         let Some(known) = self.current_bucket(name).await? else {
             self.cache.remove(name);
@@ -114,14 +118,14 @@ impl Buckets {
         Ok(known)
     }
 
-    async fn current_bucket(&self, name: &BucketName) -> Result<Option<KnownBucket>, StoreError> {
-        let Some((_, id)) = self.named(name).await? else {
+    async fn current_bucket(&self, name: &BucketName) -> Result<Option<CachedBucket>, StoreError> {
+        let Some((_, id)) = self.resolve_name(name).await? else {
             return Ok(None);
         };
         let bucket = self.stored_bucket(id).await?;
         let bucket = bucket.filter(|stored| stored.row.bucket.state != BucketState::Deleted);
         let known = |stored: StoredBucket| {
-            Some(KnownBucket {
+            Some(CachedBucket {
                 info: info(&stored.row.bucket)?,
                 versioned: VersionedBucket::of(&stored),
                 lifecycle_confirmation: stored.row.lifecycle_confirmation(),
@@ -131,15 +135,15 @@ impl Buckets {
         Ok(bucket.and_then(known))
     }
 
-    /// The bucket of that name as a quorum has it now, bypassing the cache.
+    /// Reads the bucket with this name from a quorum, bypassing the cache.
     pub async fn bucket_now(&self, name: &BucketName) -> Result<Option<BucketInfo>, StoreError> {
-        match self.named(name).await? {
+        match self.resolve_name(name).await? {
             Some((_, id)) => self.bucket_by_id(id).await,
             None => Ok(None),
         }
     }
 
-    /// The bucket with that ID as a quorum has it now, unless it was deleted.
+    /// Reads the bucket with this ID from a quorum; `None` if it has been deleted.
     pub(crate) async fn bucket_by_id(&self, id: BucketId) -> Result<Option<BucketInfo>, StoreError> {
         let found = read_control(&self.coordinator, Address::bucket(id), Fetch::Head).await?;
         let bucket = found.live().inspect(|row| self.observe(row)).and_then(Row::bucket);
@@ -154,8 +158,8 @@ impl Buckets {
         self.coordinator.shard_maps.observe(row);
     }
 
-    /// What is remembered of a bucket is over, under all of its names.
-    fn forget_bucket(&self, id: BucketId) {
+    /// Evicts a bucket from the cache, under all of its names.
+    fn evict_bucket(&self, id: BucketId) {
         self.cache.remove_where(|known| known.info.id.0 == id.0);
         // Child keys depend on the owner of the bucket.
         self.credentials.evict_bucket(InfoId(id.0));
@@ -176,12 +180,13 @@ impl Buckets {
         let stored = self
             .create_for(&origin.caller, name, origin.invocation.as_deref(), settings)
             .await?;
-        // A repeated invocation finds the bucket of its first attempt, which can have other settings than this one requests.
+        // A repeated invocation finds the bucket of its first attempt, which can have other settings than this one
+        // requests.
         if addressing.is_some() && addressing != stored.row.settings.content_addressing() {
             return Err(StoreError::BucketAlreadyOwnedByYou);
         }
         let created = info(&stored.row.bucket).ok_or(StoreError::SlowDown)?;
-        let known = KnownBucket {
+        let known = CachedBucket {
             info: created.clone(),
             versioned: VersionedBucket::of(&stored),
             lifecycle_confirmation: stored.row.lifecycle_confirmation(),
@@ -208,8 +213,8 @@ impl Buckets {
                 ]))
             },
         );
-        let mut guard = match self.taken(name).await? {
-            Some(taken) if taken.op != op => self.name_is_taken(owner, Some(taken)).await?,
+        let mut guard = match self.read_name_row(name).await? {
+            Some(existing) if existing.op != op => self.guard_for_name(owner, Some(existing)).await?,
             Some(_) | None => Guard::Absent,
         };
         let id = BucketId(self.coordinator.env.random_id());
@@ -228,8 +233,8 @@ impl Buckets {
             .write(&target, self.coordinator.fresh_op(), content, u64::MAX)
             .await
             .map_err(write_failed)?;
-        const TRIES: usize = 3;
-        for _ in 0..TRIES {
+        const ATTEMPTS: usize = 3;
+        for _ in 0..ATTEMPTS {
             let named = Content::Value(Row::Name(rows::BucketName { bucket: id }));
             let swap = Swap { guard, content: named };
             let target = Target::of(Address::name(name.as_str()));
@@ -239,11 +244,11 @@ impl Buckets {
                 .await
                 .map_err(write_failed)?
             {
-                Swapped::Written(accepted) => return self.created(&accepted).await,
-                Swapped::Refused(current) => match self.name_is_taken(owner, current).await {
+                Swapped::Written(accepted) => return self.created_bucket(&accepted).await,
+                Swapped::Refused(current) => match self.guard_for_name(owner, current).await {
                     Ok(next) => guard = next,
                     Err(error) => {
-                        self.forget_nameless(id).await;
+                        self.delete_unnamed(id).await;
                         return Err(error);
                     }
                 },
@@ -252,14 +257,14 @@ impl Buckets {
         Err(StoreError::SlowDown)
     }
 
-    /// The name's row.
-    async fn taken(&self, name: &BucketName) -> Result<Option<Accepted<Row>>, StoreError> {
+    /// Reads the row of a bucket name, which may be a tombstone.
+    async fn read_name_row(&self, name: &BucketName) -> Result<Option<Accepted<Row>>, StoreError> {
         let found = read_control(&self.coordinator, Address::name(name.as_str()), Fetch::Head).await?;
         Ok(found.accepted)
     }
 
-    /// Deletes the row of a bucket that did not get its name. What fails here is invisible to clients.
-    async fn forget_nameless(&self, id: BucketId) {
+    /// Deletes the row of a bucket that failed to acquire its name. A failure here is invisible to clients.
+    async fn delete_unnamed(&self, id: BucketId) {
         let target = Target::of(Address::bucket(id));
         if let Err(error) = self
             .coordinator
@@ -270,8 +275,9 @@ impl Buckets {
         }
     }
 
-    /// The bucket that the name stands for now: a repeat finds the one that its first attempt created.
-    async fn created(&self, name: &Accepted<Row>) -> Result<StoredBucket, StoreError> {
+    /// The bucket that the name row points to. For a retried request, this is the bucket that its first attempt
+    /// created.
+    async fn created_bucket(&self, name: &Accepted<Row>) -> Result<StoredBucket, StoreError> {
         let id = name.content.live().and_then(name_row).ok_or(StoreError::SlowDown)?;
         let stored = self.stored_bucket(id).await?.ok_or(StoreError::SlowDown)?;
         if stored.row.bucket.state == BucketState::Deleted {
@@ -280,8 +286,9 @@ impl Buckets {
         Ok(stored)
     }
 
-    /// Somebody has the name, unless what has it is deleted: then it is free for the request that finds it so.
-    async fn name_is_taken(&self, caller: &AccessKey, current: Option<Accepted<Row>>) -> Result<Guard, StoreError> {
+    /// The guard for acquiring a name whose row is `current`. Fails if the name is in use. The name of a deleted bucket
+    /// is free.
+    async fn guard_for_name(&self, caller: &AccessKey, current: Option<Accepted<Row>>) -> Result<Guard, StoreError> {
         let Some(current) = current else {
             return Ok(Guard::Absent);
         };
@@ -295,17 +302,17 @@ impl Buckets {
         }
     }
 
-    /// The name's row: who made it and the bucket that it stands for.
-    pub async fn named(&self, name: &BucketName) -> Result<Option<(OpId, BucketId)>, StoreError> {
-        let taken = self.taken(name).await?;
-        let id = taken
+    /// Resolves a name to the operation that wrote its row and the ID of its bucket.
+    pub async fn resolve_name(&self, name: &BucketName) -> Result<Option<(OpId, BucketId)>, StoreError> {
+        let existing = self.read_name_row(name).await?;
+        let id = existing
             .as_ref()
             .and_then(|accepted| accepted.content.live())
             .and_then(name_row);
-        Ok(taken.map(|accepted| accepted.op).zip(id))
+        Ok(existing.map(|accepted| accepted.op).zip(id))
     }
 
-    /// The bucket's row as a quorum knows it.
+    /// Reads the bucket's row from a quorum.
     pub(crate) async fn stored_bucket(&self, id: BucketId) -> Result<Option<StoredBucket>, StoreError> {
         let found = read_control(&self.coordinator, Address::bucket(id), Fetch::Full).await?;
         let Some(accepted) = found.accepted else {
@@ -321,7 +328,7 @@ impl Buckets {
         Ok(Some(StoredBucket { row, op, ballot }))
     }
 
-    /// The row of a bucket that is in use. An abandoned deletion is undone, because its gates may still be open, and then no
+    /// The row of an active bucket. An abandoned deletion is undone, because its gates may still be open, and then no
     /// client's request would notice it.
     #[boxed]
     async fn active_bucket(&self, id: BucketId) -> Result<StoredBucket, StoreError> {
@@ -331,13 +338,14 @@ impl Buckets {
         }
         match stored.row.bucket.state {
             BucketState::Active => Ok(stored),
-            // It is decided soon whether there is a bucket.
+            // The deletion will soon succeed or fail.
             BucketState::Deleting { .. } => Err(StoreError::SlowDown),
             BucketState::Deleted => Err(StoreError::NoSuchBucket),
         }
     }
 
-    /// Replaces a bucket's row if it is still the one that `current` made; the ballot of the new one if so.
+    /// Replaces a bucket's row if `current` is still the operation that last wrote it. Returns the new ballot on
+    /// success.
     pub(crate) async fn swap_bucket(
         &self,
         current: OpId,

@@ -1,7 +1,8 @@
 //! Bytes in the parts of a bucket's open multipart uploads, which count against its quota.
 //!
-//! Parts are stored in the partitions of their uploads, so the usage counters of the bucket do not include them. A node adds
-//! them up itself, caches the sum, and adds the parts that it accepts. Parts that other nodes accept appear with the next count.
+//! Parts are stored in the partitions of their uploads, so the usage counters of the bucket do not include them. A node
+//! adds them up itself, caches the sum, and adds the parts that it accepts. Parts that other nodes accept appear with
+//! the next count.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -11,7 +12,7 @@ use futures_util::stream::{self, StreamExt, TryStreamExt};
 use trellis_cluster::Span;
 use trellis_s3api::bucket::{BucketId, BucketInfo};
 use trellis_s3api::error::StoreError;
-use trellis_spec::listing::Counted;
+use trellis_spec::listing::ReplyFilter;
 use trellis_spec::row::{UploadId, UploadState};
 
 use super::quota::Quotas;
@@ -64,8 +65,8 @@ impl PendingParts {
 }
 
 impl Quotas {
-    /// Counts the parts of a bucket with this many unfinished uploads. No admitted write to the bucket may be in flight on this
-    /// node, or the count could miss it.
+    /// Counts the parts of a bucket with this many unfinished uploads. No admitted write to the bucket may be in flight
+    /// on this node, or the count could miss it.
     pub(super) async fn count_parts(&self, pending: &PendingParts, bucket: &BucketInfo, uploads: u64) -> u64 {
         let env = &self.coordinator.env;
         let (started, previous) = (
@@ -103,7 +104,7 @@ impl Quotas {
         let index = BucketIndex::of(bucket);
         let mut span = Some(index.span(index.uploads_from(b"", None), self.coordinator.limits.scan_max_rows));
         while let Some(current) = span {
-            let listed = self.coordinator.list(&current, Counted::All).await;
+            let listed = self.coordinator.list(&current, ReplyFilter::All).await;
             let page = listed.map_err(read_failed)?.page;
             // An upload that is being completed counts as its object.
             let open = page.live().filter_map(|(key, row)| {

@@ -1,12 +1,12 @@
-//! Quotas: a write is refused that would make a bucket hold more than it may.
+//! Quotas: rejects writes that would take a bucket over its limits.
 //!
-//! What a bucket holds is asked of its replicas, before a long body is taken and when the object's row is about to be
-//! written. Writes of this node that were let in and are not done are counted as well, so that together they do not pass
-//! the quota. Where they leave too little room to be sure, writes take turns. What other nodes are writing at the same
-//! moment is not known: by so much a quota can be passed.
+//! A bucket's usage is queried from its replicas before a large body is received, and again just before the object's
+//! row is written. This node also counts its own admitted, unfinished writes, so that together they cannot exceed the
+//! quota. If the remaining space may be insufficient, writes are serialised. Concurrent writes through other nodes are
+//! not visible, so a quota can be exceeded by their size.
 //!
-//! The parts of open multipart uploads count too ([`super::pending`]), except against the completion of an upload: that turns
-//! parts into an object and needs no more space.
+//! The parts of open multipart uploads count too ([`super::pending`]), except against the completion of an upload: that
+//! turns parts into an object and needs no more space.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,7 +17,7 @@ use trellis_cluster::{Coordinator, Target};
 use trellis_s3api::bucket::{BucketId, BucketInfo};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::ObjectKey;
-use trellis_s3api::settings::quota::{Held, Quota};
+use trellis_s3api::settings::quota::{Quota, Usage};
 use trellis_s3api::store::PartTarget;
 use trellis_spec::register::Fetch;
 use trellis_spec::row::{Gate, Row};
@@ -33,7 +33,7 @@ pub(crate) struct Quotas {
     pub(super) coordinator: Arc<Coordinator>,
     buckets: Arc<Buckets>,
     /// The writes in progress on this node, for each bucket with a quota.
-    writes: Mutex<BTreeMap<BucketId, Weak<Writes>>>,
+    writes: Mutex<BTreeMap<BucketId, Weak<BucketWrites>>>,
     parts: PendingParts,
 }
 
@@ -41,9 +41,9 @@ pub(crate) struct Quotas {
 #[derive(Debug, Clone, Copy)]
 enum Write {
     /// An object or an annotation.
-    Row(Held),
+    Row(Usage),
     /// The object that a multipart upload becomes.
-    Completion(Held),
+    Completion(Usage),
     /// A part that adds this many bytes to its upload.
     Part(u64),
 }
@@ -52,51 +52,51 @@ enum Write {
 #[derive(Debug, Clone, Copy)]
 struct Effect {
     /// The usage of the bucket, without parts.
-    held: Held,
+    used: Usage,
     /// What the write adds.
-    more: Held,
+    more: Usage,
     /// The number of unfinished uploads, if their parts must be counted.
     uploads: Option<u64>,
 }
 
 impl Effect {
-    fn held_with(&self, part_bytes: u64) -> Held {
-        self.held.plus(Held {
+    fn usage_with(&self, part_bytes: u64) -> Usage {
+        self.used.plus(Usage {
             objects: 0,
             bytes: part_bytes,
         })
     }
 }
 
-/// Those of one bucket.
+/// The admitted writes to one bucket that are in progress on this node.
 #[derive(Debug, Default)]
-struct Writes {
-    /// Shared by writes that certainly have room; who may have none waits until it is alone.
-    turns: Arc<RwLock<()>>,
+struct BucketWrites {
+    /// Held shared by writes that certainly fit, and exclusively by a write that may not.
+    admission_lock: Arc<RwLock<()>>,
     objects: AtomicU64,
     bytes: AtomicU64,
 }
 
-/// A write that has room, until it is done.
+/// The admission of a write, which must be held until the write finishes.
 #[derive(Debug, Default)]
-pub(crate) struct Admitted(#[expect(dead_code, reason = "it is kept for its end")] Option<Turn>);
+pub(crate) struct QuotaPermit(#[expect(dead_code, reason = "held only to be released on drop")] Option<QuotaGuard>);
 
 #[derive(Debug)]
-#[expect(dead_code, reason = "they are kept for their end")]
-enum Turn {
-    Shared(Reserved, OwnedRwLockReadGuard<()>),
-    Alone(OwnedRwLockWriteGuard<()>, Arc<Writes>),
+#[expect(dead_code, reason = "held only to be released on drop")]
+enum QuotaGuard {
+    Shared(Reservation, OwnedRwLockReadGuard<()>),
+    Exclusive(OwnedRwLockWriteGuard<()>, Arc<BucketWrites>),
 }
 
-/// Room that a write takes up before replicas can tell of it.
+/// Space reserved for a write that the replicas' usage counters do not include yet.
 #[derive(Debug)]
-struct Reserved {
-    writes: Arc<Writes>,
-    more: Held,
+struct Reservation {
+    writes: Arc<BucketWrites>,
+    more: Usage,
 }
 
 impl Quotas {
-    pub fn new(coordinator: Arc<Coordinator>, buckets: Arc<Buckets>) -> Self {
+    pub(crate) fn new(coordinator: Arc<Coordinator>, buckets: Arc<Buckets>) -> Self {
         Quotas {
             coordinator,
             buckets,
@@ -105,30 +105,30 @@ impl Quotas {
         }
     }
 
-    fn writes_to(&self, bucket: BucketId) -> Arc<Writes> {
+    fn writes_to(&self, bucket: BucketId) -> Arc<BucketWrites> {
         let mut buckets = self.writes.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(writes) = buckets.get(&bucket).and_then(Weak::upgrade) {
             return writes;
         }
         buckets.retain(|_, writes| writes.strong_count() > 0);
-        let writes = Arc::new(Writes::default());
+        let writes = Arc::new(BucketWrites::default());
         buckets.insert(bucket, Arc::downgrade(&writes));
         writes
     }
 }
 
-impl Writes {
-    /// Takes up room, and says how much is taken up in all.
-    fn reserve(self: Arc<Self>, more: Held) -> (Reserved, Held) {
-        let all = Held {
+impl BucketWrites {
+    /// Reserves `more`, and also returns the total of all reservations.
+    fn reserve(self: Arc<Self>, more: Usage) -> (Reservation, Usage) {
+        let all = Usage {
             objects: self.objects.fetch_add(more.objects, Ordering::Relaxed) + more.objects,
             bytes: self.bytes.fetch_add(more.bytes, Ordering::Relaxed) + more.bytes,
         };
-        (Reserved { writes: self, more }, all)
+        (Reservation { writes: self, more }, all)
     }
 }
 
-impl Drop for Reserved {
+impl Drop for Reservation {
     fn drop(&mut self) {
         self.writes.objects.fetch_sub(self.more.objects, Ordering::Relaxed);
         self.writes.bytes.fetch_sub(self.more.bytes, Ordering::Relaxed);
@@ -136,8 +136,9 @@ impl Drop for Reserved {
 }
 
 impl Quotas {
-    /// Refuses a body of so many bytes for which there is no room now. When it is there, it is judged again.
-    pub(crate) async fn refuse_over_quota(
+    /// Rejects an object of the declared size before its body is read. The quota is checked again once the body has
+    /// arrived.
+    pub(crate) async fn reject_over_quota(
         &self,
         bucket: &BucketInfo,
         key: &ObjectKey,
@@ -146,13 +147,13 @@ impl Quotas {
         let Some(bytes) = size.filter(|size| self.is_streamed(*size)) else {
             return Ok(());
         };
-        let write = Write::Row(Held { objects: 1, bytes });
+        let write = Write::Row(Usage { objects: 1, bytes });
         self.admit_write(bucket, &BucketIndex::of(bucket).object(key), write)
             .await
             .map(drop)
     }
 
-    /// Rejects a part of the announced size before its body is read. It replaces a part of `replaced` bytes.
+    /// Rejects a part of the declared size before its body is read. It replaces a part of `replaced` bytes.
     pub(crate) async fn reject_part_over_quota(
         &self,
         bucket: &BucketInfo,
@@ -175,34 +176,39 @@ impl Quotas {
         size > self.coordinator.limits.inline_max_bytes as u64
     }
 
-    /// Lets an object of this size in, if there is room for it until its row is written.
-    pub async fn admit(&self, bucket: &BucketInfo, key: &ObjectKey, size: u64) -> Result<Admitted, StoreError> {
-        let new = Held {
+    /// Reserves space for an object of this size, until its row is written.
+    pub(crate) async fn admit(
+        &self,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        size: u64,
+    ) -> Result<QuotaPermit, StoreError> {
+        let new = Usage {
             objects: 1,
             bytes: size,
         };
-        self.admit_more(bucket, &BucketIndex::of(bucket).object(key), new).await
+        self.admit_row(bucket, &BucketIndex::of(bucket).object(key), new).await
     }
 
-    /// The same for a row that counts for so much.
-    pub(crate) async fn admit_more(
+    /// Reserves space for a row whose usage is `new`.
+    pub(crate) async fn admit_row(
         &self,
         bucket: &BucketInfo,
         target: &Target,
-        new: Held,
-    ) -> Result<Admitted, StoreError> {
+        new: Usage,
+    ) -> Result<QuotaPermit, StoreError> {
         self.admit_write(bucket, target, Write::Row(new)).await
     }
 
     /// Whether the bucket has a quota.
     pub(crate) async fn applies_to(&self, bucket: &BucketInfo) -> Result<bool, StoreError> {
-        Ok(!Quota::of(&*self.buckets.settings_at_hand(bucket).await?).is_none())
+        Ok(!Quota::of(&*self.buckets.last_known_settings(bucket).await?).is_none())
     }
 
-    /// Reserves space for writes of K2V items that add so much to the bucket.
-    pub(crate) async fn admit_items(&self, bucket: &BucketInfo, growth: Held) -> Result<Admitted, StoreError> {
-        // The gate stands in for the row that a write replaces, because it counts for nothing.
-        self.admit_more(bucket, &Target::of(BucketIndex::of(bucket).gate()), growth)
+    /// Reserves space for writes of K2V items that add `growth` to the bucket.
+    pub(crate) async fn admit_items(&self, bucket: &BucketInfo, growth: Usage) -> Result<QuotaPermit, StoreError> {
+        // The gate stands in for the replaced row, because its usage is zero.
+        self.admit_row(bucket, &Target::of(BucketIndex::of(bucket).gate()), growth)
             .await
     }
 
@@ -212,8 +218,8 @@ impl Quotas {
         bucket: &BucketInfo,
         key: &ObjectKey,
         bytes: u64,
-    ) -> Result<Admitted, StoreError> {
-        let write = Write::Completion(Held { objects: 1, bytes });
+    ) -> Result<QuotaPermit, StoreError> {
+        let write = Write::Completion(Usage { objects: 1, bytes });
         self.admit_write(bucket, &BucketIndex::of(bucket).object(key), write)
             .await
     }
@@ -225,17 +231,17 @@ impl Quotas {
         part: &PartTarget,
         size: u64,
         replaced: u64,
-    ) -> Result<Admitted, StoreError> {
+    ) -> Result<QuotaPermit, StoreError> {
         let (target, more) = (BucketIndex::of(bucket).object(&part.key), size.saturating_sub(replaced));
         let admitted = self.admit_write(bucket, &target, Write::Part(more)).await?;
         self.parts.add(bucket.id, more);
         Ok(admitted)
     }
 
-    async fn admit_write(&self, bucket: &BucketInfo, target: &Target, write: Write) -> Result<Admitted, StoreError> {
-        let quota = Quota::of(&*self.buckets.settings_at_hand(bucket).await?);
+    async fn admit_write(&self, bucket: &BucketInfo, target: &Target, write: Write) -> Result<QuotaPermit, StoreError> {
+        let quota = Quota::of(&*self.buckets.last_known_settings(bucket).await?);
         if quota.is_none() {
-            return Ok(Admitted::default());
+            return Ok(QuotaPermit::default());
         }
         // Boxed, so that writes to buckets without a quota do not carry its state.
         Box::pin(self.admit_within(&quota, bucket, target, write)).await
@@ -247,33 +253,34 @@ impl Quotas {
         bucket: &BucketInfo,
         target: &Target,
         write: Write,
-    ) -> Result<Admitted, StoreError> {
+    ) -> Result<QuotaPermit, StoreError> {
         let (writes, parts) = (self.writes_to(bucket.id), &self.parts);
-        let shared = writes.turns.clone().read_owned().await;
+        let shared = writes.admission_lock.clone().read_owned().await;
         let effect = self.effect(quota, bucket, target, write).await?;
-        quota.admits(effect.held, effect.more)?;
+        quota.admits(effect.used, effect.more)?;
         let (reserved, all) = writes.clone().reserve(effect.more);
         let estimate = || parts.estimate(bucket.id, self.coordinator.env.clock.monotonic_with_suspend());
-        let fits = |part_bytes| quota.admits(effect.held_with(part_bytes), all).is_ok();
+        let fits = |part_bytes| quota.admits(effect.usage_with(part_bytes), all).is_ok();
         if effect.uploads.map_or(Some(0), |_| estimate()).is_some_and(fits) {
-            return Ok(Admitted(Some(Turn::Shared(reserved, shared))));
+            return Ok(QuotaPermit(Some(QuotaGuard::Shared(reserved, shared))));
         }
-        // What others take up may be among what the bucket holds by now.
+        // The reservations of other writes may already be included in the usage, so check again without concurrent
+        // writes.
         drop((reserved, shared));
-        let alone = writes.turns.clone().write_owned().await;
+        let exclusive = writes.admission_lock.clone().write_owned().await;
         let effect = self.effect(quota, bucket, target, write).await?;
-        let fits = |part_bytes: &u64| quota.admits(effect.held_with(*part_bytes), effect.more).is_ok();
-        // A write is only rejected on a new count, because the estimate may include uploads that have ended.
+        let fits = |part_bytes: &u64| quota.admits(effect.usage_with(*part_bytes), effect.more).is_ok();
+        // A write is only rejected on a new count, because the estimate may include uploads that have since finished.
         let part_bytes = match (effect.uploads, estimate().filter(fits)) {
             (None, _) => 0,
             (Some(_), Some(estimate)) => estimate,
             (Some(uploads), None) => self.count_parts(parts, bucket, uploads).await,
         };
-        quota.admits(effect.held_with(part_bytes), effect.more)?;
-        Ok(Admitted(Some(Turn::Alone(alone, writes))))
+        quota.admits(effect.usage_with(part_bytes), effect.more)?;
+        Ok(QuotaPermit(Some(QuotaGuard::Exclusive(exclusive, writes))))
     }
 
-    /// What the bucket holds, and how much more that is with this row. Where no replica can tell, nothing is refused.
+    /// The bucket's usage, and what the write adds to it. If no replica can report the usage, it is taken to be zero.
     async fn effect(
         &self,
         quota: &Quota,
@@ -290,13 +297,13 @@ impl Quotas {
         let found = found.map_err(read_failed)?;
         // While versioning is enabled, a new version replaces nothing.
         let is_replaced = |row: &&Row| found.gate != Gate::Enabled || row.annotation().is_some();
-        let replaced = found.live().filter(is_replaced).map(held_by).unwrap_or_default();
+        let replaced = found.live().filter(is_replaced).map(usage_of).unwrap_or_default();
         let usage = usage.values().next().copied().unwrap_or_default();
-        let mut held = Held {
+        let mut used = Usage {
             objects: usage.objects,
             bytes: usage.bytes,
         };
-        let growth = |new: Held| Held {
+        let growth = |new: Usage| Usage {
             objects: new.objects.saturating_sub(replaced.objects),
             bytes: new.bytes.saturating_sub(replaced.bytes),
         };
@@ -305,20 +312,20 @@ impl Quotas {
             Write::Completion(new) => (growth(new), false),
             Write::Part(bytes) => {
                 // The upload may use the space of the object that it will replace.
-                held.bytes = held.bytes.saturating_sub(replaced.bytes);
+                used.bytes = used.bytes.saturating_sub(replaced.bytes);
                 let objects = 1_u64.saturating_sub(replaced.objects);
-                (Held { objects, bytes }, true)
+                (Usage { objects, bytes }, true)
             }
         };
         let uploads = (counts_parts && more.bytes > 0 && quota.bytes.is_some()).then_some(usage.uploads);
-        Ok(Effect { held, more, uploads })
+        Ok(Effect { used, more, uploads })
     }
 }
 
-/// What a row counts for.
-fn held_by(row: &Row) -> Held {
+/// The contribution of a row to its bucket's usage.
+fn usage_of(row: &Row) -> Usage {
     let annotation = row.annotation().map(|annotation| &annotation.text);
-    Held {
+    Usage {
         objects: u64::from(row.object().is_some() || row.version().is_some()),
         bytes: row.object().or(annotation).map_or(0, |object| object.size),
     }

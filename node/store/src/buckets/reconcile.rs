@@ -28,8 +28,9 @@ use crate::common::support::CoordinatorExt;
 use crate::{read_failed, write_failed};
 
 impl Buckets {
-    /// Makes the bucket's row agree with `survey`, which must have been read before this call, and restores its fences and gates.
-    /// `may_hide_items` is whether the row may have lost its K2V mark. After an error, the caller needs a new survey.
+    /// Makes the bucket's row agree with `survey`, which must have been read before this call, and restores its fences
+    /// and gates. `may_hide_items` is whether the row may have lost its K2V mark. After an error, the caller needs a
+    /// new survey.
     #[boxed]
     pub async fn reconcile(&self, id: BucketId, survey: &Survey, may_hide_items: bool) -> Result<(), StoreError> {
         let stored = match self.stored_bucket(id).await? {
@@ -80,8 +81,8 @@ impl Buckets {
         }
     }
 
-    /// Creates the lost row of a split bucket. It has no name, so no client sees it, but its map routes syncs and garbage
-    /// collection to the surviving shards.
+    /// Creates the lost row of a split bucket. It has no name, so no client sees it, but its map routes syncs and
+    /// garbage collection to the surviving shards.
     async fn recreate_row(&self, id: BucketId) -> Result<StoredBucket, StoreError> {
         let row = BucketRow::new(Bucket {
             id,
@@ -114,7 +115,8 @@ impl Buckets {
         }
     }
 
-    /// Replaces the row if the survivors contradict it or there is a new `map`, and writes the gates that follow from it.
+    /// Replaces the row if the survivors contradict it or there is a new `map`, and writes the gates that follow from
+    /// it.
     async fn repair_row(
         &self,
         stored: StoredBucket,
@@ -151,7 +153,7 @@ impl Buckets {
         let bucket = row.bucket.name.clone();
         self.outbid(id, next.gate.ballot).await;
         let swapped = self.swap_bucket(op, self.coordinator.fresh_op(), row).await;
-        self.forget_bucket(id);
+        self.evict_bucket(id);
         let ballot = swapped?.ok_or(StoreError::SlowDown)?;
         tracing::warn!(
             bucket,
@@ -205,7 +207,8 @@ impl Buckets {
         }
     }
 
-    /// Whether the destination of a move may have the only copies of some rows, which requests see from the joint stage on.
+    /// Whether the destination of a move may have the only copies of some rows, which requests see from the joint stage
+    /// on.
     fn must_join(&self, map: &ShardMap) -> bool {
         let moving = map.moving().filter(|moving| moving.stage == Stage::Copying);
         moving.is_some_and(|moving| self.is_damaged(moving.source))

@@ -1,7 +1,7 @@
-//! A bucket's row: what every version knows of a bucket, and what its owner has set for it.
+//! Encodes and decodes a bucket's row: the base record that every release can read, plus settings and extension fields.
 //!
-//! A bucket without settings has the row that it always had, so that older nodes serve it too. One with settings has an
-//! extended row, which they cannot read: a node that does not know a policy must not answer in its place.
+//! A bucket without settings or fields uses the base format, so that older nodes can serve it. Any other bucket has an
+//! extended row, which they cannot read: a node that cannot enforce a bucket's policy must not serve the bucket.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,17 +16,17 @@ use trellis_spec::register::OpId;
 use trellis_spec::row::{Base, Blob, BlockName, Bucket, BucketState, Document, Extended, Inline, Row};
 use trellis_spec::shard::ShardMap;
 
-/// All that a bucket's row says.
+/// The decoded row of a bucket.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BucketRow {
     pub bucket: Bucket,
     pub settings: Arc<Settings>,
-    /// Those of later versions are kept.
+    /// The extension fields. Unknown fields from later releases are preserved.
     pub fields: BTreeMap<u16, Blob>,
 }
 
 impl BucketRow {
-    /// A bucket for which nothing is set.
+    /// A bucket without settings.
     pub fn new(bucket: Bucket) -> Self {
         BucketRow {
             bucket,
@@ -46,7 +46,7 @@ impl BucketRow {
         }
     }
 
-    /// Reads a whole row; nothing if it is no bucket's, or if its settings cannot be read.
+    /// Decodes a fully fetched row; `None` if it is not a bucket's row, or its settings cannot be decoded.
     pub fn read(row: &Row) -> Option<Self> {
         let bucket = row.bucket()?.clone();
         let Some(extended) = row.extended() else {
@@ -110,7 +110,7 @@ impl BucketRow {
         }
     }
 
-    /// The row that says this.
+    /// Encodes the row.
     pub fn write(self) -> Row {
         if self.settings.is_empty() && self.fields.is_empty() {
             return Row::Bucket(self.bucket);

@@ -1,4 +1,4 @@
-//! What the owner of a bucket has set for it, in the bucket's row.
+//! Reads and changes the settings in a bucket's row.
 
 use std::sync::Arc;
 
@@ -10,15 +10,15 @@ use trellis_s3api::settings::quota::Quota;
 use trellis_s3api::settings::{Setting, Settings, SettingsChange};
 
 use super::versioning::open_gate;
-use super::{Buckets, KnownBucket};
+use super::{Buckets, CachedBucket};
 use crate::common::ids::bucket_id;
 use crate::common::support::{CoordinatorExt, require_format};
 
 impl Buckets {
-    /// The settings of a bucket, as old as what is remembered of the bucket itself.
+    /// The settings of a bucket, through the cache.
     #[boxed]
     pub(crate) async fn settings_of(&self, bucket: &BucketInfo) -> Result<Arc<Settings>, StoreError> {
-        let known = self.find_known(&bucket.name).await?;
+        let known = self.find_cached(&bucket.name).await?;
         if known.info.id == bucket.id {
             Ok(known.settings)
         } else {
@@ -26,8 +26,8 @@ impl Buckets {
         }
     }
 
-    /// The same for a write that is under way: it goes by what was known when its bucket was looked up, and asks nobody again.
-    pub(crate) async fn settings_at_hand(&self, bucket: &BucketInfo) -> Result<Arc<Settings>, StoreError> {
+    /// The settings for a write in progress. Uses the cache entry regardless of its age, to avoid a second lookup.
+    pub(crate) async fn last_known_settings(&self, bucket: &BucketInfo) -> Result<Arc<Settings>, StoreError> {
         match self.cache.last(&bucket.name) {
             Some(known) if known.info.id == bucket.id => Ok(known.settings),
             Some(_) | None => self.settings_of(bucket).await,
@@ -36,16 +36,16 @@ impl Buckets {
 
     /// Whether the bucket allowed local reads when it was last looked up.
     pub fn allows_local_reads(&self, bucket: &BucketInfo) -> bool {
-        let allows = |known: &KnownBucket| known.settings.consistency().allows_local_reads();
+        let allows = |known: &CachedBucket| known.settings.consistency().allows_local_reads();
         self.cache.peek(&bucket.name, allows).is_some_and(|(allows, _)| allows)
     }
 
-    /// Sets what a bucket may hold. Other nodes go by what was before for `limits.control_cache_ms`.
+    /// Sets a bucket's quota. Other nodes may use the old one for up to `limits.control_cache_ms`.
     pub async fn set_quota(&self, bucket: &BucketInfo, quota: &Quota) -> Result<(), StoreError> {
         self.set(bucket, &quota.change()).await
     }
 
-    /// Changes settings of a bucket. Other nodes go by what was before for `limits.control_cache_ms`.
+    /// Changes settings of a bucket. Other nodes may use the old ones for up to `limits.control_cache_ms`.
     pub async fn set(&self, bucket: &BucketInfo, change: &SettingsChange) -> Result<(), StoreError> {
         self.set_if(bucket, change, &SettingsChange::new()).await
     }
@@ -58,9 +58,9 @@ impl Buckets {
         change: &SettingsChange,
         expected: &SettingsChange,
     ) -> Result<(), StoreError> {
-        const TRIES: usize = 5;
+        const ATTEMPTS: usize = 5;
         let id = bucket_id(bucket);
-        for _ in 0..TRIES {
+        for _ in 0..ATTEMPTS {
             let stored = self.active_bucket(id).await?;
             let mut row = stored.row;
             if (expected.iter()).any(|(setting, text)| row.settings.get(*setting) != text.as_deref()) {
@@ -70,10 +70,10 @@ impl Buckets {
             let confirmation = self.confirmation_after(&row, change, &changed);
             if changed == *row.settings && confirmation == row.lifecycle_confirmation() {
                 // An earlier request with an unknown outcome may have made this change without publishing it.
-                let is_repeat = change.contains_key(&Setting::Versioning) || change.contains_key(&Setting::ObjectLock);
-                if is_repeat && open_gate(&changed).is_versioned() {
+                let is_retry = change.contains_key(&Setting::Versioning) || change.contains_key(&Setting::ObjectLock);
+                if is_retry && open_gate(&changed).is_versioned() {
                     self.publish_versioning(id, open_gate(&changed), stored.ballot).await;
-                    self.forget_bucket(id);
+                    self.evict_bucket(id);
                 }
                 return Ok(());
             }
@@ -88,13 +88,13 @@ impl Buckets {
             )
             .await?;
             let swapped = self.swap_bucket(stored.op, self.coordinator.fresh_op(), row).await;
-            // Also after a failure: what was known of it may be over.
-            self.forget_bucket(id);
+            // Evict the bucket even after a failure, because the swap may have taken effect.
+            self.evict_bucket(id);
             if let Some(ballot) = swapped? {
                 if let Some(gate) = gate {
                     self.publish_versioning(id, gate, ballot).await;
                     // A lookup that ran concurrently may have cached the previous state.
-                    self.forget_bucket(id);
+                    self.evict_bucket(id);
                 }
                 return Ok(());
             }

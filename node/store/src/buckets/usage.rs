@@ -1,4 +1,4 @@
-//! How much buckets hold.
+//! Queries the usage counters of buckets.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use crate::common::ids::bucket_id;
 use crate::common::index::BucketIndex;
 
 impl Buckets {
-    /// What buckets hold, in one round trip for all of them. One is missing where no replica can tell.
+    /// The usage of these buckets, in one round trip. A bucket is omitted if no replica can report its usage.
     pub async fn usage(&self, buckets: &[BucketInfo]) -> BTreeMap<BucketId, Usage> {
         let ids: Vec<_> = buckets.iter().map(bucket_id).collect();
         let with_items = self.marked_among(&ids);

@@ -13,7 +13,7 @@ use trellis_spec::row::{BucketId, BucketState};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::version::lock;
 
-use super::{Buckets, KnownBucket, StoredBucket};
+use super::{Buckets, CachedBucket, StoredBucket};
 
 /// How long a request in progress may assume that its bucket has no versioning. The gates correct it in any case.
 const UNVERSIONED_MAX_AGE: Duration = Duration::from_secs(60);
@@ -73,26 +73,26 @@ pub(super) fn open_gate(settings: &Settings) -> Gate {
 impl Buckets {
     /// The bucket's versioning state according to the cache; `None` if it has never had versioning.
     pub async fn versioning(&self, bucket: &BucketInfo) -> Result<Option<VersionedBucket>, StoreError> {
-        let state_of = |known: &KnownBucket| (known.info.id == bucket.id).then_some(known.versioned);
+        let state_of = |known: &CachedBucket| (known.info.id == bucket.id).then_some(known.versioned);
         let ttl = Duration::from_millis(self.coordinator.limits.control_cache_ms);
         match self.cache.peek(&bucket.name, state_of) {
             Some((Some(None), age)) if age < UNVERSIONED_MAX_AGE => Ok(None),
             Some((Some(versioned), age)) if age < ttl => Ok(versioned),
             Some(_) | None => {
-                let known = Box::pin(self.find_known(&bucket.name)).await?;
+                let known = Box::pin(self.find_cached(&bucket.name)).await?;
                 state_of(&known).ok_or(StoreError::NoSuchBucket)
             }
         }
     }
 
-    /// The same according to a quorum.
+    /// The bucket's versioning state according to a quorum.
     pub(crate) async fn versioning_now(&self, bucket: &BucketInfo) -> Result<Option<VersionedBucket>, StoreError> {
         self.cache.remove(&bucket.name);
         self.versioning(bucket).await
     }
 
-    /// Completes a change of versioning or Object Lock that the bucket's row recorded under `ballot`. When this returns, no node
-    /// starts a request with the previous state.
+    /// Completes a change of versioning or Object Lock that the bucket's row recorded under `ballot`. When this
+    /// returns, no node starts a request with the previous state.
     pub(super) async fn publish_versioning(&self, id: BucketId, gate: Gate, ballot: Stamp) {
         let limits = &self.coordinator.limits;
         let cached_for = self
@@ -112,7 +112,9 @@ impl Buckets {
     fn has_peers(&self) -> bool {
         let known = self.coordinator.layouts().now();
         let members = in_use(&known.peer.knowledge).flat_map(|layout| &layout.members);
-        let mut nodes = members.map(|member| member.id).chain(self.coordinator.calls.met());
+        let mut nodes = members
+            .map(|member| member.id)
+            .chain(self.coordinator.calls.known_nodes());
         nodes.any(|node| node != known.peer.me)
     }
 }

@@ -1,14 +1,14 @@
 //! The commit path: every write to the row of an object goes through [`Committer::commit`], and every new version of a
 //! versioned bucket through [`Committer::add_version`].
 //!
-//! A commit obtains a permit for its encryption key, records its event notification, proposes the row, and releases the event
-//! once the row is written. The write of the row is the moment at which the change takes effect.
+//! A commit obtains a permit for its encryption key, records its event notification, proposes the row, and releases the
+//! event once the row is written. The write of the row is the moment at which the change takes effect.
 
 pub(crate) mod version;
 
 use std::sync::Arc;
 
-use trellis_cluster::events::Noted;
+use trellis_cluster::events::ChangeGuard;
 use trellis_cluster::{ClusterError, Coordinator, Replicas, Swapped, Target};
 use trellis_env::boxed;
 use trellis_s3api::bucket::BucketInfo;
@@ -23,13 +23,13 @@ use trellis_spec::row::{Address, Condition, Guard, Match, ObjectChange, Row, Swa
 use trellis_spec::stamp::{Incarnation, Stamp};
 
 use crate::buckets::Buckets;
-use crate::buckets::gate::BehindGate;
+use crate::buckets::gate::BucketStatus;
 use crate::common::cause::ChangeCause;
 use crate::common::index::BucketIndex;
 use crate::common::session::client_token;
 use crate::common::support::require_writable;
 use crate::encryption::intents::Permit;
-use crate::encryption::secrets::EncryptionKeys;
+use crate::encryption::keyring::EncryptionKeys;
 use crate::events::Notifier;
 use crate::versions::Versions;
 use crate::write_failed;
@@ -62,18 +62,20 @@ pub(crate) enum CommitMode<'a> {
         condition: &'a WriteCondition,
         until_us: u64,
     },
-    /// Under the stamp of the claim that completes a multipart upload. `first` is the stamp of the request's first claim.
+    /// Under the stamp of the claim that completes a multipart upload. `first` is the stamp of the request's first
+    /// claim.
     Claimed { stamp: Stamp, first: Stamp },
-    /// Only if the row is still the one that the operation `current` wrote. The content must keep the version or delete it.
+    /// Only if the row is still the one that the operation `current` wrote. The content must keep the version or delete
+    /// it.
     Replace { current: OpId },
 }
 
 /// The decision on a commit.
-pub(crate) enum Committed {
+pub(crate) enum CommitResult {
     /// The row was written. A retry of a conditional operation gets the row that its first attempt wrote.
     Done(Option<Accepted<Row>>),
     /// The condition failed on an object with this ETag, or on a missing object.
-    Refused(Option<Etag>),
+    Rejected(Option<Etag>),
     /// The gates rejected the write, because versioning has been enabled.
     Versioned,
 }
@@ -81,15 +83,15 @@ pub(crate) enum Committed {
 /// The result of a proposal, with its event notification unless the row was written.
 #[must_use]
 pub(crate) struct Outcome {
-    pub result: Result<Committed, StoreError>,
+    pub result: Result<CommitResult, StoreError>,
     /// If this is dropped unsettled, the row is read later to decide whether to deliver the event.
-    pub event: Noted,
+    pub event: ChangeGuard,
 }
 
 impl Outcome {
     /// Returns the result, and discards the event of a rejected commit.
-    pub fn finish(self) -> Result<Committed, StoreError> {
-        if matches!(self.result, Ok(Committed::Refused(_) | Committed::Versioned)) {
+    pub(crate) fn finish(self) -> Result<CommitResult, StoreError> {
+        if matches!(self.result, Ok(CommitResult::Rejected(_) | CommitResult::Versioned)) {
             self.event.not_made();
         }
         self.result
@@ -97,7 +99,7 @@ impl Outcome {
 }
 
 /// A decision, with the stamp of the row if it was written.
-type Decided = (Committed, Option<Stamp>);
+type Decision = (CommitResult, Option<Stamp>);
 
 impl Committer {
     /// Writes the row of an object. An error means that nothing was proposed.
@@ -122,7 +124,7 @@ impl Committer {
                 let row = || target.address.clone();
                 self.encryption_keys.permit(row, &commit.content, until_us).await?
             }
-            // It encrypts nothing new.
+            // A replacement encrypts nothing new.
             CommitMode::Replace { .. } => Permit::without_intent(u64::MAX),
         };
         let incarnation = self.coordinator.incarnation();
@@ -151,7 +153,7 @@ impl Committer {
         };
         permit.finish(&decided);
         if let Ok((_, Some(stamp))) = decided {
-            std::mem::replace(&mut event, Noted::nobody()).made(stamp);
+            std::mem::replace(&mut event, ChangeGuard::none()).made(stamp);
             self.announce(bucket, &target.address, stamp);
         }
         let result = decided.map(|(committed, _)| committed);
@@ -174,8 +176,9 @@ impl Committer {
         })
     }
 
-    /// Retries a write that a closed gate rejected if the bucket turns out to be in use. `incarnation` is the coordinator's at
-    /// the start of the commit, and no attempt has a stamp below `first`.
+    /// Writes the row for a client's request. If a closed gate rejects the write and the bucket turns out to be active,
+    /// retries it. `incarnation` is the coordinator's at the start of the commit, and no attempt has a stamp below
+    /// `first`.
     async fn write_request(
         &self,
         commit: &Commit<'_>,
@@ -183,41 +186,43 @@ impl Committer {
         wanted: &WriteCondition,
         until_us: u64,
         (incarnation, first): (Incarnation, Stamp),
-    ) -> Result<Decided, StoreError> {
-        const TRIES_AT_A_GATE: usize = 3;
-        for number in 0..TRIES_AT_A_GATE {
+    ) -> Result<Decision, StoreError> {
+        const GATE_ATTEMPTS: usize = 3;
+        for number in 0..GATE_ATTEMPTS {
             let tried = if wanted.is_none() {
                 let written = self
                     .coordinator
                     .write(target, commit.op, commit.content.clone(), until_us);
-                written.await.map(|stamp| (Committed::Done(None), Some(stamp)))
+                written.await.map(|stamp| (CommitResult::Done(None), Some(stamp)))
             } else {
                 let guard = Guard::Object(condition(&self.etags, wanted));
                 self.swap(commit, target, guard, until_us).await
             };
             match tried {
                 Ok(decided) => return Ok(decided),
-                Err(ClusterError::Gated) => match self.buckets.look_behind_gate(commit.bucket).await? {
+                Err(ClusterError::Gated) => match self.buckets.resolve_closed_gate(commit.bucket).await? {
                     // The stamps of the new incarnation may be lower than `first`.
-                    BehindGate::Gone if self.coordinator.incarnation() != incarnation => {
+                    BucketStatus::Deleted if self.coordinator.incarnation() != incarnation => {
                         return Err(StoreError::OutcomeUnknown);
                     }
-                    BehindGate::Gone => return Err(self.buckets.gone_with(commit.bucket, target, first).await),
-                    BehindGate::Open if self.buckets.versioning(commit.bucket).await?.is_some() => {
-                        return Ok((Committed::Versioned, None));
+                    BucketStatus::Deleted => {
+                        return Err(self.buckets.deleted_write_error(commit.bucket, target, first).await);
+                    }
+                    BucketStatus::Active if self.buckets.versioning(commit.bucket).await?.is_some() => {
+                        return Ok((CommitResult::Versioned, None));
                     }
                     // A conditional write that may have proposed is not evaluated again.
-                    BehindGate::Open if !wanted.is_none() => return Err(StoreError::ConditionalConflict),
-                    BehindGate::Open if self.coordinator.limits.unconditional_writes == WriteMode::Strict => {
+                    BucketStatus::Active if !wanted.is_none() => return Err(StoreError::ConditionalConflict),
+                    BucketStatus::Active if self.coordinator.limits.unconditional_writes == WriteMode::Strict => {
                         return Err(StoreError::OutcomeUnknown);
                     }
-                    BehindGate::Open if self.coordinator.incarnation() != incarnation => {
+                    BucketStatus::Active if self.coordinator.incarnation() != incarnation => {
                         return Err(StoreError::OutcomeUnknown);
                     }
-                    BehindGate::Open => {}
+                    BucketStatus::Active => {}
                 },
                 Err(ClusterError::Unknown) if !wanted.is_none() => return Err(StoreError::ConditionalConflict),
-                // An earlier try may have left the value at a minority.
+                // An earlier attempt may have left the value on a minority.
                 Err(_) if number > 0 => return Err(StoreError::OutcomeUnknown),
                 Err(error) => return Err(write_failed(error)),
             }
@@ -231,15 +236,15 @@ impl Committer {
         target: &Target,
         stamp: Stamp,
         first: Stamp,
-    ) -> Result<Decided, StoreError> {
+    ) -> Result<Decision, StoreError> {
         let written = self
             .coordinator
             .write_under(target, commit.op, commit.content.clone(), stamp);
         match written.await {
-            Ok(stamp) => Ok((Committed::Done(None), Some(stamp))),
-            Err(ClusterError::Gated) => match self.buckets.look_behind_gate(commit.bucket).await? {
-                BehindGate::Gone => Err(self.buckets.gone_with(commit.bucket, target, first).await),
-                BehindGate::Open => Err(StoreError::OutcomeUnknown),
+            Ok(stamp) => Ok((CommitResult::Done(None), Some(stamp))),
+            Err(ClusterError::Gated) => match self.buckets.resolve_closed_gate(commit.bucket).await? {
+                BucketStatus::Deleted => Err(self.buckets.deleted_write_error(commit.bucket, target, first).await),
+                BucketStatus::Active => Err(StoreError::OutcomeUnknown),
             },
             Err(error) => Err(write_failed(error)),
         }
@@ -251,7 +256,7 @@ impl Committer {
         target: &Target,
         guard: Guard,
         until_us: u64,
-    ) -> Result<Decided, ClusterError> {
+    ) -> Result<Decision, ClusterError> {
         let content = commit.content.clone();
         let swapped = self
             .coordinator
@@ -259,11 +264,11 @@ impl Committer {
         Ok(match swapped.await? {
             Swapped::Written(accepted) => {
                 let stamp = accepted.ballot;
-                (Committed::Done(Some(accepted)), Some(stamp))
+                (CommitResult::Done(Some(accepted)), Some(stamp))
             }
             Swapped::Refused(current) => {
                 let etag = current.and_then(|current| etag(&self.etags, &current));
-                (Committed::Refused(etag), None)
+                (CommitResult::Rejected(etag), None)
             }
         })
     }

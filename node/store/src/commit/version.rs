@@ -16,14 +16,14 @@ use trellis_spec::version::lock::{DefaultRetention, Lock, Retention};
 use trellis_spec::version::{Body, NewVersion, RowId, VersionId};
 
 use super::Committer;
-use crate::buckets::gate::BehindGate;
+use crate::buckets::gate::BucketStatus;
 use crate::buckets::versioning::VersionedBucket;
 use crate::common::cause::ChangeCause;
 use crate::common::ids::bucket_id;
 use crate::common::index::BucketIndex;
 use crate::common::support::require_writable;
 use crate::versions::convert::{client_id, take_lock};
-use crate::versions::{GATE_TRIES, target, unexpected};
+use crate::versions::{GATE_ATTEMPTS, target, unexpected};
 use crate::write_failed;
 
 /// A new current version of a key.
@@ -43,16 +43,16 @@ pub(crate) struct VersionCommit<'a> {
 }
 
 /// The decision on a [`VersionCommit`].
-pub(crate) enum Added {
+pub(crate) enum AddResult {
     Version(VersionId),
     /// The condition failed on an object with this ETag, or on a missing object.
-    Refused(Option<Etag>),
+    Rejected(Option<Etag>),
 }
 
 impl Committer {
     /// Adds a version or, while versioning is suspended, replaces the null version.
     #[boxed]
-    pub(crate) async fn add_version<'a>(&'a self, mut commit: VersionCommit<'a>) -> Result<Added, StoreError> {
+    pub(crate) async fn add_version<'a>(&'a self, mut commit: VersionCommit<'a>) -> Result<AddResult, StoreError> {
         let (bucket, key) = (commit.bucket, commit.key);
         require_writable(&self.coordinator, bucket).await?;
         if commit.cause.is_from_client() {
@@ -89,13 +89,14 @@ impl Committer {
         permit.finish(&decided);
         let (added, stamp) = decided?;
         match added {
-            Added::Version(id) => event.for_version(client_id(id)).made(stamp),
-            Added::Refused(_) => event.not_made(),
+            AddResult::Version(id) => event.for_version(client_id(id)).made(stamp),
+            AddResult::Rejected(_) => event.not_made(),
         }
         Ok(added)
     }
 
-    /// A default retention normally starts at the version's stamp. If the key has a ballot from the future, it starts now instead.
+    /// A default retention normally starts at the version's stamp. If the key has a ballot from the future, it starts
+    /// now instead.
     #[boxed]
     async fn retention_by_clock<'a>(&'a self, target: &'a KeyTarget, default: DefaultRetention) -> Option<Retention> {
         let (coordinator, current) = (&self.coordinator, target.key.row(RowId::Current));
@@ -103,15 +104,16 @@ impl Committer {
         is_ahead.then(|| default.starting_at(Stamp::new(coordinator.latest_us(), 0)))
     }
 
-    /// Retries a write that a gate rejected if the bucket turns out to be in use. Also returns the version's stamp.
+    /// Proposes the version, and also returns its stamp. Retries if a gate rejects it and the bucket turns out to be
+    /// active.
     async fn propose_version(
         &self,
         commit: &VersionCommit<'_>,
         mut new: NewVersion<Object>,
         mut logs: Option<AttemptLogs>,
-    ) -> Result<(Added, Stamp), StoreError> {
+    ) -> Result<(AddResult, Stamp), StoreError> {
         let VersionCommit { bucket, key, op, .. } = *commit;
-        for number in 0..GATE_TRIES {
+        for number in 0..GATE_ATTEMPTS {
             let mut state = self.versions.state(bucket).await?;
             let was_rolled_back = || self.coordinator.recovery.metadata_lost() > LayoutVersion::default();
             if state.is_suspended() && must_check_null_lock::<NodeRules>(was_rolled_back()) {
@@ -152,25 +154,25 @@ impl Committer {
                     } else {
                         VersionId::Stamped(stamp)
                     };
-                    return Ok((Added::Version(id), stamp));
+                    return Ok((AddResult::Version(id), stamp));
                 }
                 Ok(KeyOutcome::PreconditionFailed(current)) => {
                     self.buckets.check_gate(bucket, result.gate).await?;
                     let object = current.as_ref().and_then(|current| current.body.object());
                     let etag = object.map(|object| self.etags.decrypt(&object.etag));
-                    return Ok((Added::Refused(etag), result.stamp));
+                    return Ok((AddResult::Rejected(etag), result.stamp));
                 }
                 Ok(_) => return Err(unexpected()),
-                Err(ClusterError::Gated) => match Box::pin(self.buckets.look_behind_gate(bucket)).await? {
-                    BehindGate::Gone => return Err(self.buckets.kept_out(bucket).await),
+                Err(ClusterError::Gated) => match Box::pin(self.buckets.resolve_closed_gate(bucket)).await? {
+                    BucketStatus::Deleted => return Err(self.buckets.closed_gate_error(bucket).await),
                     // A conditional write that may have proposed is not evaluated again.
-                    BehindGate::Open if commit.condition.is_some() => return Err(StoreError::ConditionalConflict),
-                    BehindGate::Open => {}
+                    BucketStatus::Active if commit.condition.is_some() => return Err(StoreError::ConditionalConflict),
+                    BucketStatus::Active => {}
                 },
                 Err(ClusterError::Unknown) if commit.condition.is_some() => {
                     return Err(StoreError::ConditionalConflict);
                 }
-                // An earlier try may have left a version on a minority.
+                // An earlier attempt may have left a version on a minority.
                 Err(_) if number > 0 => return Err(StoreError::OutcomeUnknown),
                 Err(ClusterError::Unreached) if logs.as_ref().is_some_and(|logs| logs.has_lost_source) => {
                     return Err(StoreError::NoSuchVersion);
@@ -181,8 +183,8 @@ impl Committer {
         Err(StoreError::OutcomeUnknown)
     }
 
-    /// Returns `suspended`, unless the key's null version is locked, which shows that a forced layout has rolled back the bucket's
-    /// row. Object Lock and versioning are then enabled again.
+    /// Returns `suspended`, unless the key's null version is locked, which shows that a forced layout has rolled back
+    /// the bucket's row. Object Lock and versioning are then enabled again.
     #[boxed]
     async fn verify_suspension(
         &self,

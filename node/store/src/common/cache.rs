@@ -1,10 +1,10 @@
-//! A small memory of control rows with bounded staleness.
+//! A small cache of system rows with bounded staleness.
 //!
-//! Buckets and keys are looked up for every request. What is remembered here may be out of date by the limit; it is
-//! used to find things and to authenticate, never to decide whether a write counts: the gate at the replicas does that.
+//! Every request looks up a bucket and an access key. A cached value may be stale by up to the TTL. It is used for
+//! lookups and authentication, but never decides whether a write takes effect: the gate on the replicas does that.
 //!
-//! What is in use is looked up again, beside the requests, when half of its time is over: only the first request for a
-//! thing waits for the lookup, which is a round trip or two over long links.
+//! An entry that is used in the second half of its TTL is refreshed in the background. Only the first request therefore
+//! waits for the lookup, which takes one or two possibly long round trips.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,34 +14,34 @@ use trellis_cluster::Coordinator;
 use trellis_env::Clock;
 use trellis_s3api::reads::offline;
 
-/// Values that are remembered for a while.
+/// A map whose entries expire after a fixed TTL.
 pub struct Cache<K, V> {
     clock: Arc<dyn Clock>,
-    limit: Duration,
+    ttl: Duration,
     entries: Mutex<BTreeMap<K, Entry<V>>>,
 }
 
 struct Entry<V> {
     since: Duration,
-    renewal: Renewal,
+    refresh: Refresh,
     value: V,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Renewal {
-    NotYet,
-    /// Somebody was told to.
-    Begun,
+enum Refresh {
+    NotStarted,
+    /// A caller has received [`Lookup::NeedsRefresh`] for this entry.
+    Started,
 }
 
-/// What is remembered.
-pub(crate) enum Remembered<V> {
-    /// Good for a while yet.
+/// The result of a cache lookup.
+pub(crate) enum Lookup<V> {
+    /// The value is valid.
     Fresh(V),
-    /// Good now; the caller that is told this looks it up again. Nobody else is told.
-    Aging(V),
-    /// Nothing, or it is too old.
-    Nothing,
+    /// The value is valid, but the caller must refresh it. Only one caller receives this for each entry.
+    NeedsRefresh(V),
+    /// The entry is missing or has expired.
+    Miss,
 }
 
 impl<K: Ord + Clone, V: Clone> Cache<K, V> {
@@ -49,28 +49,28 @@ impl<K: Ord + Clone, V: Clone> Cache<K, V> {
     pub fn new(coordinator: &Coordinator) -> Self {
         Cache {
             clock: coordinator.env.clock.clone(),
-            limit: Duration::from_millis(coordinator.limits.control_cache_ms),
+            ttl: Duration::from_millis(coordinator.limits.control_cache_ms),
             entries: Mutex::new(BTreeMap::new()),
         }
     }
 
-    pub fn get(&self, key: &K) -> Remembered<V> {
+    pub(crate) fn get(&self, key: &K) -> Lookup<V> {
         let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(entry) = entries.get_mut(key) else {
-            return Remembered::Nothing;
+            return Lookup::Miss;
         };
         let age = self.now().saturating_sub(entry.since);
-        if age >= self.limit {
-            Remembered::Nothing
-        } else if age >= self.limit / 2 && entry.renewal == Renewal::NotYet {
-            entry.renewal = Renewal::Begun;
-            Remembered::Aging(entry.value.clone())
+        if age >= self.ttl {
+            Lookup::Miss
+        } else if age >= self.ttl / 2 && entry.refresh == Refresh::NotStarted {
+            entry.refresh = Refresh::Started;
+            Lookup::NeedsRefresh(entry.value.clone())
         } else {
-            Remembered::Fresh(entry.value.clone())
+            Lookup::Fresh(entry.value.clone())
         }
     }
 
-    /// What was found last, however long ago.
+    /// The last cached value, even if it has expired.
     pub fn last(&self, key: &K) -> Option<V> {
         let entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
         entries.get(key).map(|entry| entry.value.clone())
@@ -83,12 +83,12 @@ impl<K: Ord + Clone, V: Clone> Cache<K, V> {
         Some((read(&entry.value), self.now().saturating_sub(entry.since)))
     }
 
-    /// The time to begin a lookup at. It includes suspends, during which a key may be revoked.
+    /// The current time, to be recorded before a lookup. It includes suspends, during which a key may be revoked.
     pub fn now(&self) -> Duration {
         self.clock.monotonic_with_suspend()
     }
 
-    /// Remembers what a lookup found that began at `since`.
+    /// Caches the result of a lookup that started at `since`.
     pub fn insert(&self, key: K, value: V, since: Duration) {
         const ENTRIES_MAX: usize = 10_000;
         // A local copy may be stale, and must not authorise other requests.
@@ -98,19 +98,19 @@ impl<K: Ord + Clone, V: Clone> Cache<K, V> {
         let now = self.now();
         let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
         if entries.len() >= ENTRIES_MAX {
-            entries.retain(|_, entry| now.saturating_sub(entry.since) < self.limit);
+            entries.retain(|_, entry| now.saturating_sub(entry.since) < self.ttl);
         }
         if entries.len() < ENTRIES_MAX {
-            let renewal = Renewal::NotYet;
-            let entry = Entry { since, renewal, value };
+            let refresh = Refresh::NotStarted;
+            let entry = Entry { since, refresh, value };
             entries.insert(key, entry);
         }
     }
 
-    /// Forgets all of which this holds.
-    pub(crate) fn remove_where(&self, mut goes: impl FnMut(&V) -> bool) {
+    /// Removes all entries whose value matches the predicate.
+    pub(crate) fn remove_where(&self, mut is_match: impl FnMut(&V) -> bool) {
         let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
-        entries.retain(|_, entry| !goes(&entry.value));
+        entries.retain(|_, entry| !is_match(&entry.value));
     }
 
     pub fn remove(&self, key: &K) {

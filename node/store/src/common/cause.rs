@@ -2,7 +2,7 @@
 
 use trellis_s3api::object::BesideChange;
 use trellis_s3api::object::lock::LockChange;
-use trellis_s3api::settings::events::Happened;
+use trellis_s3api::settings::events::EventType;
 use trellis_s3api::tags;
 
 /// The header that stores the ACL of an object.
@@ -63,23 +63,23 @@ impl ChangeCause {
     }
 
     /// The type of the event, if the change has one.
-    pub(crate) fn event_type(self) -> Option<Happened> {
+    pub(crate) fn event_type(self) -> Option<EventType> {
         match self {
-            ChangeCause::Put => Some(Happened::Put),
-            ChangeCause::Post => Some(Happened::Posted),
-            ChangeCause::Copy => Some(Happened::Copied),
-            ChangeCause::CompleteUpload => Some(Happened::Completed),
-            ChangeCause::Delete => Some(Happened::Deleted),
-            ChangeCause::CreateDeleteMarker => Some(Happened::DeleteMarkerCreated),
-            ChangeCause::PutRetention => Some(Happened::RetentionChanged),
-            ChangeCause::Expire => Some(Happened::Expired),
-            ChangeCause::ExpireWithMarker => Some(Happened::ExpirationMarkerCreated),
-            ChangeCause::Transition => Some(Happened::Transitioned),
-            ChangeCause::PutTags => Some(Happened::Tagged),
-            ChangeCause::DeleteTags => Some(Happened::Untagged),
-            ChangeCause::PutAcl => Some(Happened::Shared),
-            ChangeCause::PutAnnotation => Some(Happened::Annotated),
-            ChangeCause::DeleteAnnotation => Some(Happened::Unannotated),
+            ChangeCause::Put => Some(EventType::Put),
+            ChangeCause::Post => Some(EventType::Posted),
+            ChangeCause::Copy => Some(EventType::Copied),
+            ChangeCause::CompleteUpload => Some(EventType::Completed),
+            ChangeCause::Delete => Some(EventType::Deleted),
+            ChangeCause::CreateDeleteMarker => Some(EventType::DeleteMarkerCreated),
+            ChangeCause::PutRetention => Some(EventType::RetentionChanged),
+            ChangeCause::Expire => Some(EventType::Expired),
+            ChangeCause::ExpireWithMarker => Some(EventType::ExpirationMarkerCreated),
+            ChangeCause::Transition => Some(EventType::Transitioned),
+            ChangeCause::PutTags => Some(EventType::Tagged),
+            ChangeCause::DeleteTags => Some(EventType::Untagged),
+            ChangeCause::PutAcl => Some(EventType::Shared),
+            ChangeCause::PutAnnotation => Some(EventType::Annotated),
+            ChangeCause::DeleteAnnotation => Some(EventType::Unannotated),
             ChangeCause::ChangeHeaders | ChangeCause::PutLegalHold => None,
         }
     }

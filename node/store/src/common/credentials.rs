@@ -1,4 +1,5 @@
-//! The cache of access keys. Changes to buckets invalidate it too, because child keys depend on the owner of their bucket.
+//! The cache of access keys. Changes to buckets invalidate it too, because child keys depend on the owner of their
+//! bucket.
 
 use std::sync::Arc;
 
@@ -6,13 +7,13 @@ use trellis_s3api::bucket::{AccessKey, BucketId, Credential, Delegation};
 
 use super::cache::Cache;
 
-pub(crate) type CredentialCache = Cache<AccessKey, KnownKey>;
+pub(crate) type CredentialCache = Cache<AccessKey, CachedKey>;
 
 /// A cached access key, with the limits that it inherits.
 #[derive(Clone)]
-pub struct KnownKey {
+pub struct CachedKey {
     pub credential: Credential,
-    pub ends_ms: Option<u64>,
+    pub expires_ms: Option<u64>,
     pub(crate) delegation: Option<Delegation>,
     pub name: Arc<str>,
     /// The bucket whose namespace the name is in, unless the name is global.

@@ -12,8 +12,8 @@ use trellis_spec::row::{BucketId, UploadId as RowUploadId};
 
 use super::support::CoordinatorExt;
 
-/// The operation of a conditional write. Attempts of one SDK call are one operation, whichever node they reach, so
-/// that a repeat whose first attempt succeeded is not told that its condition failed.
+/// The operation ID of a conditional write. All attempts of one SDK call get the same ID on every node, so that a retry
+/// does not fail its condition after the first attempt has succeeded.
 pub(crate) fn conditional_op(
     coordinator: &Coordinator,
     origin: &Origin,
@@ -37,7 +37,7 @@ pub(crate) fn conditional_op(
     OpId(digest(&parts))
 }
 
-/// A digest of parts, each with its length in front.
+/// A digest of the length-prefixed parts.
 pub(crate) fn digest(parts: &[&[u8]]) -> [u8; 16] {
     let mut hash = Blake2b::<U16>::new();
     for part in parts {
@@ -47,17 +47,17 @@ pub(crate) fn digest(parts: &[&[u8]]) -> [u8; 16] {
     hash.finalize().into()
 }
 
-/// An upload's id as clients see it.
+/// Formats an upload ID for clients.
 pub fn upload_text(upload: RowUploadId) -> UploadId {
     UploadId(hex(&upload.0))
 }
 
-/// An upload's id as rows name it; nothing if no upload can have it.
+/// Parses a client's upload ID; `None` if it is malformed.
 pub fn upload_id(text: &UploadId) -> Option<RowUploadId> {
     unhex(&text.0).map(RowUploadId)
 }
 
-/// The row id of a bucket.
+/// The ID of a bucket as rows store it.
 pub fn bucket_id(bucket: &BucketInfo) -> BucketId {
     BucketId(bucket.id.0)
 }

@@ -1,7 +1,8 @@
 //! The addressing of a bucket's index: the rows of its objects, uploads and annotations, and the gate that guards them.
 //!
-//! No other part of the store knows how the keys of index rows are encoded. Addresses name the bucket, and the coordinator routes
-//! them to its range shards. For a scan of this node's own rows, the index is created from the ID of a shard instead.
+//! No other part of the store knows how the keys of index rows are encoded. Addresses name the bucket, and the
+//! coordinator routes them to its range shards. For a scan of this node's own rows, the index is created from the ID of
+//! a shard instead.
 
 use trellis_cluster::{Span, Target};
 use trellis_s3api::bucket::BucketInfo;
@@ -58,7 +59,7 @@ impl BucketIndex {
         self.versioned_named(key.as_str())
     }
 
-    /// The same for a key that was validated before it was stored as a string.
+    /// Like [`Self::versioned`], for a key that was validated before it was stored as a string.
     pub(crate) fn versioned_named(self, key: &str) -> VersionedKey {
         let (bucket, shard, key) = (self.bucket, SHARD, key.as_bytes().to_vec());
         VersionedKey { bucket, shard, key }
@@ -112,7 +113,7 @@ impl BucketIndex {
     pub fn span(self, prefix: RowKey, limit: usize) -> Span {
         Span {
             placement: self.placement(),
-            to: successor(&prefix).expect("a table's letter is below 0xff"),
+            to: successor(&prefix).expect("table tags are below 0xff"),
             from: prefix,
             limit,
             gate: Some(self.gate().key),
@@ -124,7 +125,8 @@ impl BucketIndex {
         self.bucket.objects_from(prefix)
     }
 
-    /// The lowest row key of the uploads whose object keys start with `key`, or the row key of one `upload` of that object.
+    /// The lowest row key of the uploads whose object keys start with `key`, or the row key of one `upload` of that
+    /// object.
     pub fn uploads_from(self, key: &[u8], upload: Option<UploadId>) -> RowKey {
         self.bucket.uploads_from(key, upload)
     }

@@ -18,8 +18,8 @@ pub(crate) fn client_token(row: &Address, token: Token) -> SessionToken {
     }
 }
 
-/// What a client's token requires of a row. Ballots of different rows cannot be compared, and a key changes its row when it
-/// is first written with versioning.
+/// What a client's token requires of a row. Ballots of different rows cannot be compared, and a key changes its row
+/// when it is first written with versioning.
 pub(crate) fn row_token(row: &Address, token: Option<SessionToken>) -> Token {
     match token {
         None => Token::None,

@@ -4,7 +4,7 @@ use trellis_cluster::{Coordinator, Span, Workers, nodes_unready_for_format};
 use trellis_env::boxed;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
-use trellis_spec::listing::Counted;
+use trellis_spec::listing::ReplyFilter;
 use trellis_spec::register::OpId;
 use trellis_spec::row::{Address, Placement, Row, RowKey, VersionId, successor};
 
@@ -65,7 +65,8 @@ impl CoordinatorExt for Coordinator {
         let slowest = limits.upload_slowest_kib_s.max(1);
         let needed_s = size.map(|bytes| limits.upload_least_s.saturating_add((bytes >> 10) / slowest));
         let valid_s = needed_s.map_or(limits.upload_valid_s, |needed| needed.min(limits.upload_valid_s));
-        // By then, for the clocks of others may be ahead, and its stamp with them.
+        // Start from the latest plausible time, because other nodes' clocks, and therefore the row's stamp, may be
+        // ahead.
         let latest_us = self.latest_us();
         latest_us.saturating_add(valid_s.saturating_mul(1_000_000))
     }
@@ -80,8 +81,8 @@ impl CoordinatorExt for Coordinator {
     }
 }
 
-/// The [deadline](CoordinatorExt::until_us) for proposing this row, even if it has a ballot from the future. Fails if this node's
-/// clock may be wrong, because references with a deadline from that clock might never be collected.
+/// The [deadline](CoordinatorExt::until_us) for proposing this row, even if it has a ballot from the future. Fails if
+/// this node's clock may be wrong, because references with a deadline from that clock might never be collected.
 #[boxed]
 pub(crate) async fn deadline_for<'a>(
     coordinator: &'a Coordinator,
@@ -95,7 +96,7 @@ pub(crate) async fn deadline_for<'a>(
 
 /// All live rows of a table of the system partition.
 pub(crate) async fn system_table(coordinator: &Coordinator, prefix: &[u8]) -> Result<Vec<(RowKey, Row)>, StoreError> {
-    let to = successor(prefix).expect("a table's letter is below 0xff");
+    let to = successor(prefix).expect("table tags are below 0xff");
     let mut from = prefix.to_vec();
     let mut rows = Vec::new();
     loop {
@@ -107,7 +108,7 @@ pub(crate) async fn system_table(coordinator: &Coordinator, prefix: &[u8]) -> Re
             limit,
             gate: None,
         };
-        let listed = coordinator.list(&span, Counted::All).await.map_err(read_failed)?;
+        let listed = coordinator.list(&span, ReplyFilter::All).await.map_err(read_failed)?;
         rows.extend(listed.page.live().map(|(key, row)| (key.clone(), row.clone())));
         match listed.page.bound {
             Some(bound) => from = bound,
@@ -121,7 +122,7 @@ pub(crate) async fn require_reconciled(coordinator: &Coordinator) -> Result<(), 
     coordinator.await_reconciliation().await.map_err(|_| unreconciled())
 }
 
-/// The same before a write to a bucket, which has to wait only if it could reach the wrong shard.
+/// Like [`require_reconciled`] for a write to a bucket, but waits only if the write could reach the wrong shard.
 pub(crate) async fn require_writable(coordinator: &Coordinator, bucket: &BucketInfo) -> Result<(), StoreError> {
     let writable = coordinator.await_writable(bucket_id(bucket)).await;
     writable.map_err(|_| unreconciled())

@@ -1,7 +1,9 @@
-//! Write intents, which keep a write from taking effect after its encryption key was deleted ([`trellis_spec::key_deletion`]).
+//! Write intents, which keep a write from taking effect after its encryption key was deleted
+//! ([`trellis_spec::key_deletion`]).
 //!
-//! Only writes with a named key need one, because the default key cannot be deleted. An intent is an entry with a random name, a
-//! *slot*. A process overwrites a slot once the write in it is decided, so it has about as many slots as concurrent writes.
+//! Only writes with a named key need one, because the default key cannot be deleted. An intent is an entry with a
+//! random name, a *slot*. A process overwrites a slot once the write in it is decided, so it has about as many slots as
+//! concurrent writes.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -19,7 +21,7 @@ use trellis_spec::key_deletion::{Admission, AdmissionStep, WriteEnd, may_reuse_i
 use trellis_spec::register::{Content, Fetch};
 use trellis_spec::row::{Address, Blob, Entry, Row, VersionedKey};
 
-use super::secrets::EncryptionKeys;
+use super::keyring::EncryptionKeys;
 use crate::common::support::CoordinatorExt;
 use crate::object::attributes::Headers;
 use crate::{entries, read_failed};
@@ -76,7 +78,8 @@ impl Permit {
 }
 
 impl EncryptionKeys {
-    /// Obtains permission to propose `content` until `until_us` at the latest. Fails if its encryption key is being deleted.
+    /// Obtains permission to propose `content` until `until_us` at the latest. Fails if its encryption key is being
+    /// deleted.
     pub async fn permit(
         &self,
         row: impl FnOnce() -> Address,

@@ -1,5 +1,5 @@
 //! The cluster's encryption keys, and the writes that depend on them.
 
 pub(crate) mod intents;
+pub(crate) mod keyring;
 pub(crate) mod secret_evidence;
-pub(crate) mod secrets;

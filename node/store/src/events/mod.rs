@@ -1,11 +1,14 @@
-//! Changes of objects that webhooks are told of ([`trellis_cluster::events`]).
+//! Records changes to objects for delivery to webhooks ([`trellis_cluster::events`]).
+//!
+//! An event is persisted before its change is proposed. If it cannot be determined whether the change took effect, the
+//! event is delivered: a spurious event is better than a lost one.
 
 pub(crate) mod webhooks;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use trellis_cluster::events::{Change, Expected, Noted, Queue};
+use trellis_cluster::events::{Change, ChangeGuard, Expected, Queue};
 use trellis_cluster::{ClusterError, Coordinator, Found, Target};
 use trellis_env::boxed;
 use trellis_s3api::bucket::BucketInfo;
@@ -13,7 +16,7 @@ use trellis_s3api::encryption::EtagKey;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::ObjectKey;
 use trellis_s3api::settings::Setting;
-use trellis_s3api::settings::events::{Event, Happened, Notifications, ObjectMetadata, cause};
+use trellis_s3api::settings::events::{Event, EventType, Notifications, ObjectMetadata, cause};
 use trellis_spec::register::{Content, Fetch, OpId};
 use trellis_spec::row::{BucketId, Object, Row};
 use trellis_spec::stamp::Stamp;
@@ -26,7 +29,7 @@ use crate::common::support::CoordinatorExt;
 use crate::object::attributes;
 use crate::versions::convert::client_id;
 
-/// By then a change whose coordinator is gone has happened, or never will.
+/// After this time, a change whose coordinator has stopped either has taken effect or never will.
 const SETTLED_AFTER: Duration = Duration::from_secs(10);
 
 /// Records event notifications for changes to objects.
@@ -40,19 +43,19 @@ pub(crate) struct Notifier {
 
 impl Notifier {
     /// Durably records a change that is about to be proposed, if a notification rule of the bucket matches it.
-    pub async fn record(
+    pub(crate) async fn record(
         &self,
         bucket: &BucketInfo,
         key: &ObjectKey,
         op: OpId,
         content: &Content<Row>,
         change: ChangeCause,
-    ) -> Result<Noted, StoreError> {
+    ) -> Result<ChangeGuard, StoreError> {
         let object = content.live().and_then(Row::object);
         self.record_change(bucket, (key, None), op, object, change).await
     }
 
-    /// The same for a change to an existing version. `object` is what the version holds afterwards.
+    /// Like [`Self::record`], for a change to an existing version. `object` is the content of the version afterwards.
     pub(crate) async fn record_version(
         &self,
         bucket: &BucketInfo,
@@ -61,7 +64,7 @@ impl Notifier {
         op: OpId,
         object: Option<Object>,
         change: ChangeCause,
-    ) -> Result<Noted, StoreError> {
+    ) -> Result<ChangeGuard, StoreError> {
         self.record_change(bucket, (key, Some(version)), op, object.as_ref(), change)
             .await
     }
@@ -73,18 +76,18 @@ impl Notifier {
         op: OpId,
         object: Option<&Object>,
         change: ChangeCause,
-    ) -> Result<Noted, StoreError> {
+    ) -> Result<ChangeGuard, StoreError> {
         let events = self.queue.as_ref().filter(|events| !events.is_idle());
         let (Some(events), Some(happened)) = (events, change.event_type()) else {
-            return Ok(Noted::nobody());
+            return Ok(ChangeGuard::none());
         };
-        let settings = self.buckets.settings_at_hand(bucket).await?;
-        let Some(wanted) = settings.get(Setting::Notification) else {
-            return Ok(Noted::nobody());
+        let settings = self.buckets.last_known_settings(bucket).await?;
+        let Some(document) = settings.get(Setting::Notification) else {
+            return Ok(ChangeGuard::none());
         };
-        let told = Notifications::parse(wanted).targets(happened, key.as_str());
-        if told.is_empty() {
-            return Ok(Noted::nobody());
+        let recipients = Notifications::parse(document).targets(happened, key.as_str());
+        if recipients.is_empty() {
+            return Ok(ChangeGuard::none());
         }
         let event = Event {
             happened,
@@ -104,22 +107,22 @@ impl Notifier {
             metadata: object.map(|object| ObjectMetadata::from(attributes::to_metadata(&object.headers))),
             version: version.map(client_id),
         };
-        let noted = events.expect(change, told).await;
-        noted.map_err(|error| StoreError::Unavailable(format!("failed to record the event notification: {error}")))
+        let recorded = events.expect(change, recipients).await;
+        recorded.map_err(|error| StoreError::Unavailable(format!("failed to record the event notification: {error}")))
     }
 
-    /// Finds out, until the node stops, what became of changes of which nobody knows it: those under way when the node
-    /// stopped, and those that too few replicas answered to.
+    /// Resolves changes with an unknown outcome until the node stops: those that were in flight at the last shutdown,
+    /// and those for which too few replicas replied.
     #[boxed]
-    pub async fn settle_events(self: Arc<Self>) {
+    pub(crate) async fn settle_events(self: Arc<Self>) {
         let Some(events) = self.queue.clone().filter(|events| !events.is_idle()) else {
             return;
         };
         loop {
             self.coordinator.env.clock.sleep(SETTLED_AFTER).await;
             for (number, expected) in events.take_unsettled() {
-                let began_ms = expected.change.event.time_ms;
-                let is_due = self.coordinator.now_ms().saturating_sub(began_ms) >= SETTLED_AFTER.as_millis() as u64;
+                let started_ms = expected.change.event.time_ms;
+                let is_due = self.coordinator.now_ms().saturating_sub(started_ms) >= SETTLED_AFTER.as_millis() as u64;
                 match is_due {
                     true => self.settle_event(&events, number, expected).await,
                     false => events.leave_unsettled(number, expected),
@@ -130,10 +133,11 @@ impl Notifier {
 
     async fn settle_event(&self, events: &Queue, number: u64, mut expected: Expected) {
         let Change { bucket, op, event, .. } = &expected.change;
-        if expected.change.version.is_some() || matches!(event.happened, Happened::Annotated | Happened::Unannotated) {
-            // The object's row does not tell: once too often rather than never.
-            let began = Stamp::new(event.time_ms.saturating_mul(1000), 0);
-            return events.settle(number, expected, Some(began));
+        if expected.change.version.is_some() || matches!(event.happened, EventType::Annotated | EventType::Unannotated)
+        {
+            // The object's row does not show whether this change took effect, so deliver the event.
+            let started = Stamp::new(event.time_ms.saturating_mul(1000), 0);
+            return events.settle(number, expected, Some(started));
         }
         let Ok(found) = self
             .read_current(BucketIndex::from_id(BucketId(*bucket)), &event.key)
@@ -141,15 +145,15 @@ impl Notifier {
         else {
             return events.leave_unsettled(number, expected);
         };
-        let began = Stamp::new(event.time_ms.saturating_mul(1000), 0);
+        let started = Stamp::new(event.time_ms.saturating_mul(1000), 0);
         let made = match found.accepted {
-            Some(held) if held.op.0 == *op => {
-                let version = held.content.live().and_then(Row::version);
+            Some(row) if row.op.0 == *op => {
+                let version = row.content.live().and_then(Row::version);
                 expected.change.version = version.map(|version| client_id(version.id));
-                Some(held.ballot)
+                Some(row.ballot)
             }
-            // It may have been made before this one, so it is told of: once too often rather than never.
-            Some(held) if held.ballot > began => Some(began),
+            // The change may have taken effect before this later write, so deliver the event.
+            Some(row) if row.ballot > started => Some(started),
             Some(_) | None => None,
         };
         events.settle(number, expected, made);

@@ -1,11 +1,12 @@
 //! Access keys that were created for one bucket.
 //!
-//! A key that a bucket owner creates is a *child* of the owner's key. A child never has more than its parent: it works only
-//! in that bucket, only while the parent exists and owns the bucket, and it shares the parent's expiry and rate limit. Nothing
-//! is copied into the child's row. The parent is read whenever the child is, so a change to the parent needs no second write.
+//! A key that a bucket owner creates is a *child* of the owner's key. A child never has more than its parent: it works
+//! only in that bucket, only while the parent exists and owns the bucket, and it shares the parent's expiry and rate
+//! limit. Nothing is copied into the child's row. The parent is read whenever the child is, so a change to the parent
+//! needs no second write.
 //!
-//! The name of a key that was not created by an operator is in the namespace of its bucket. Otherwise the creator could take a
-//! name that an operator later grants permissions to.
+//! The name of a key that was not created by an operator is in the namespace of its bucket. Otherwise the creator could
+//! take a name that an operator later grants permissions to.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +36,7 @@ pub struct Provenance {
 
 /// The bucket that a key was created for. A bucket that is later created under the same name has another ID.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct HomeBucket {
+pub struct HomeBucket {
     pub(super) id: [u8; 16],
     pub(super) name: String,
 }
@@ -111,10 +112,11 @@ impl KeyRow {
         })
     }
 
-    /// This child key with the limits of its parent, or `None` if it is suspended. `owner` is the current owner of its bucket.
+    /// This child key with the limits of its parent, or `None` if it is suspended. `owner` is the current owner of its
+    /// bucket.
     fn inheriting(mut self, parent: Option<&KeyRow>, owner: Option<&str>) -> Option<KeyRow> {
         let parent = parent.filter(|parent| owner == Some(&parent.key.id) && parent.delegation().is_none())?;
-        self.ends_ms = self.ends_ms.into_iter().chain(parent.ends_ms).min();
+        self.expires_ms = self.expires_ms.into_iter().chain(parent.expires_ms).min();
         self.rate = parent.rate;
         Some(self)
     }
@@ -146,12 +148,14 @@ impl AccessKeys {
     /// The parent and the bucket of a child key, from the cache.
     #[boxed]
     pub(crate) async fn find_delegation(&self, key: &AccessKey) -> Result<Option<Delegation>, StoreError> {
-        // The key was revoked after the request was authenticated. `None` would lift its restrictions; a retry is rejected.
+        // The key was revoked after the request was authenticated. `None` would lift its restrictions; a retry is
+        // rejected.
         let known = self.cached_key(key).await?.ok_or(StoreError::SlowDown)?;
         Ok(known.delegation)
     }
 
-    /// The name of a key in the policy of `bucket`, from the cache. A name in the namespace of another bucket does not count.
+    /// The name of a key in the policy of `bucket`, from the cache. A name in the namespace of another bucket is
+    /// ignored.
     #[boxed]
     pub(crate) async fn find_name(&self, key: &AccessKey, bucket: &BucketInfo) -> Result<Option<String>, StoreError> {
         // As above, `None` could lift a restriction: a Deny that matches the name.
@@ -161,7 +165,7 @@ impl AccessKeys {
     }
 
     /// All access keys with the limits that apply to them, including those that children inherit.
-    pub async fn list_effective_keys(&self) -> Result<Vec<KeySummary>, StoreError> {
+    pub(crate) async fn list_effective_keys(&self) -> Result<Vec<KeySummary>, StoreError> {
         let rows = self.key_rows().await?;
         let buckets = match rows.iter().any(|row| row.delegation().is_some()) {
             true => self.buckets.all_buckets().await?,
@@ -206,7 +210,7 @@ impl AccessKeys {
     }
 
     /// Makes a key independent of its parent, and moves its name to the global namespace.
-    pub async fn detach_key(&self, id: &str) -> Result<KeySummary, KeyError> {
+    pub(crate) async fn detach_key(&self, id: &str) -> Result<KeySummary, KeyError> {
         let change = |row: &mut KeyRow| (row.provenance.parent, row.provenance.is_namespaced) = (None, false);
         self.change_key(id, change, KeyError::Store).await
     }

@@ -6,15 +6,15 @@ use trellis_s3api::error::StoreError;
 use trellis_spec::register::Fetch;
 use trellis_spec::row::{Address, Guard, Swap};
 
-use super::{AccessKeys, Imported, KeyError, KeyRights, KeyRow, KeySummary, NewKey, Provenance};
+use super::{AccessKeys, ImportOutcome, KeyError, KeyRights, KeyRow, KeySummary, NewKey, Provenance};
 use crate::common::support::CoordinatorExt;
 use crate::{read_failed, write_failed};
 
 impl AccessKeys {
     /// Creates an access key unless its ID was ever used, so that a configuration cannot recreate a deleted key.
-    pub async fn import_key(&self, name: &str, new: &NewKey) -> Result<Imported, KeyError> {
+    pub(crate) async fn import_key(&self, name: &str, new: &NewKey) -> Result<ImportOutcome, KeyError> {
         if self.is_key_id_used(&new.id).await? {
-            return Ok(Imported::Known);
+            return Ok(ImportOutcome::Known);
         }
         let target = Target::of(Address::access_key(new.id.as_str()));
         let swap = Swap {
@@ -26,20 +26,20 @@ impl AccessKeys {
             .swap(&target, self.coordinator.fresh_op(), swap, u64::MAX)
             .await;
         match swapped.map_err(write_failed)? {
-            Swapped::Written(_) => Ok(Imported::Created),
-            Swapped::Refused(_) => Ok(Imported::Known),
+            Swapped::Written(_) => Ok(ImportOutcome::Created),
+            Swapped::Refused(_) => Ok(ImportOutcome::Known),
         }
     }
 
     /// Whether an access key with this ID exists or was deleted.
-    pub async fn is_key_id_used(&self, id: &AccessKey) -> Result<bool, StoreError> {
+    pub(crate) async fn is_key_id_used(&self, id: &AccessKey) -> Result<bool, StoreError> {
         let target = Target::of(Address::access_key(id.as_str()));
         let found = self.coordinator.read(&target, Fetch::Head).await.map_err(read_failed)?;
         Ok(found.accepted.is_some())
     }
 
     /// Whether the key has this secret, even if it has expired. `None` if the key does not exist.
-    pub async fn key_has_secret(&self, key: &NewKey) -> Result<Option<bool>, StoreError> {
+    pub(crate) async fn key_has_secret(&self, key: &NewKey) -> Result<Option<bool>, StoreError> {
         let target = Target::of(Address::access_key(key.id.as_str()));
         let found = self.coordinator.read(&target, Fetch::Head).await.map_err(read_failed)?;
         let secret = |row: KeyRow| self.wrapping.unwrap(&row.key.id, &row.key.wrapped_secret);
@@ -48,7 +48,7 @@ impl AccessKeys {
     }
 
     /// Replaces the secret of an access key with the given one.
-    pub async fn import_secret(&self, id: &str, secret: &Secret) -> Result<KeySummary, KeyError> {
+    pub(crate) async fn import_secret(&self, id: &str, secret: &Secret) -> Result<KeySummary, KeyError> {
         let random = &*self.coordinator.env.random;
         let replace = |row: &mut KeyRow| row.key.wrapped_secret = self.wrapping.wrap(random, &row.key.id, &secret.0);
         self.change_key(id, replace, KeyError::Store).await

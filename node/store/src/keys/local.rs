@@ -11,7 +11,7 @@ impl AccessKeys {
     /// An access key and its secret in this node's replica, which may have missed a revocation.
     ///
     /// The outer option is `None` if this node has no replica of access keys, the inner one if the key is not in it.
-    pub fn stale_key(&self, key: &AccessKey) -> Option<Option<(KeySummary, Secret)>> {
+    pub(crate) fn stale_key(&self, key: &AccessKey) -> Option<Option<(KeySummary, Secret)>> {
         let row = read_stale(&self.coordinator, &Address::access_key(key.as_str()))?;
         Some(row.as_ref().and_then(KeyRow::read).and_then(|row| {
             let secret = self.wrapping.unwrap(&row.key.id, &row.key.wrapped_secret)?;

@@ -18,29 +18,29 @@ use trellis_spec::row as rows;
 use trellis_spec::row::{Address, Guard, Row, Swap};
 
 use crate::buckets::Buckets;
-use crate::common::cache::Remembered;
-use crate::common::credentials::{CredentialCache, KnownKey};
+use crate::common::cache::Lookup;
+use crate::common::credentials::{CachedKey, CredentialCache};
 use crate::common::support::{CoordinatorExt, require_format, system_table};
 use crate::{read_failed, write_failed};
 pub use delegation::Provenance;
 use row::KeyRow;
 pub use wrapping::SecretWrapping;
 
-/// An access key that was just created: the only moment at which its secret is shown.
+/// A newly created access key. This is the only time that its secret is shown.
 #[derive(Debug, Clone)]
 pub struct NewKey {
-    /// The public half.
+    /// The access key ID.
     pub id: AccessKey,
-    /// The secret half.
+    /// The secret access key.
     pub secret: Secret,
 }
 
-/// What an access key may do beyond its buckets.
+/// The permissions of an access key that do not depend on a bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KeyRights {
-    /// Create buckets.
+    /// Whether the key may create buckets.
     pub creates_buckets: bool,
-    /// Everything that the admin API offers.
+    /// Whether the key has full access to the admin API.
     pub operator: bool,
 }
 
@@ -55,10 +55,10 @@ impl Default for KeyRights {
 
 /// The result of an import.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Imported {
+pub enum ImportOutcome {
     /// The key was created.
     Created,
-    /// There is, or was, a key of that name; nothing was changed.
+    /// A key with this ID exists or was deleted. Nothing was changed.
     Known,
 }
 
@@ -104,13 +104,13 @@ pub struct KeySummary {
     pub suspended: bool,
 }
 
-/// Why an access key could not be created, renewed or deleted.
+/// Why an access key could not be created, changed or deleted.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyError {
-    /// There is no such key.
+    /// No key has this ID.
     #[error("there is no access key {0}")]
     NoSuchKey(String),
-    /// It owns buckets.
+    /// The key cannot be deleted, because it owns these buckets.
     #[error("the access key owns buckets ({0}); delete them or transfer them to another key first")]
     OwnsBuckets(String),
     /// The change would give a child key more than its parent has. Nothing was changed.
@@ -119,37 +119,38 @@ pub enum KeyError {
          rate limit; run `trellis key detach {id}` to make it independent first"
     )]
     HasParent {
-        /// The key.
+        /// The ID of the child key.
         id: String,
-        /// Its parent.
+        /// The ID of its parent.
         parent: String,
     },
-    /// Another change came first, or one before whose outcome was unknown: of two renewals, its secret is there now. Nothing
-    /// else was changed.
+    /// A concurrent change, or an earlier one with an unknown outcome, took effect first, and this one changed nothing.
+    /// If both were rotations, the other one's secret is now valid.
     #[error("the access key {0} was modified concurrently, so nothing was changed; retry the command")]
     RenewedMeanwhile(String),
-    /// The old secret may work, or one that nobody was shown: the caller renews it once more.
+    /// The outcome of a rotation is unknown. The valid secret is either the old one or one that was never shown, so the
+    /// caller must rotate the key again.
     #[error(
         "{why}; the old secret of the access key {id} may no longer work; run the command again to get a valid secret"
     )]
     RenewalUnknown {
-        /// The key.
+        /// The access key ID.
         id: String,
-        /// What happened.
+        /// The underlying error.
         why: StoreError,
     },
-    /// The key may be there, with a secret that nobody was shown.
+    /// The outcome of a creation is unknown. The key may exist with a secret that was never shown.
     #[error(
         "{why}; the access key {id} may have been created with an unknown secret: get a new secret with \
          `trellis key rotate {id}`, or remove the key with `trellis key delete {id}`"
     )]
     CreationUnknown {
-        /// The key.
+        /// The access key ID.
         id: String,
-        /// What happened.
+        /// The underlying error.
         why: StoreError,
     },
-    /// The cluster could not do it.
+    /// The cluster operation failed.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
@@ -164,34 +165,39 @@ pub(crate) struct AccessKeys {
 }
 
 impl AccessKeys {
-    /// The key pair, remembered for a while.
+    /// The credential of an access key, through the cache; `None` if the key does not exist, is suspended or has
+    /// expired.
     #[boxed]
     pub(crate) async fn find_credential(&self, key: &AccessKey) -> Result<Option<Credential>, StoreError> {
         let known = self.cached_key(key).await?;
-        let in_use = known.filter(|known| known.ends_ms.is_none_or(|ends_ms| self.coordinator.now_ms() < ends_ms));
+        let in_use = known.filter(|known| {
+            known
+                .expires_ms
+                .is_none_or(|expires_ms| self.coordinator.now_ms() < expires_ms)
+        });
         Ok(in_use.map(|known| known.credential))
     }
 
-    async fn cached_key(&self, key: &AccessKey) -> Result<Option<KnownKey>, StoreError> {
+    async fn cached_key(&self, key: &AccessKey) -> Result<Option<CachedKey>, StoreError> {
         match self.credentials.get(key) {
-            Remembered::Fresh(known) => Ok(Some(known)),
-            Remembered::Aging(known) => {
+            Lookup::Fresh(known) => Ok(Some(known)),
+            Lookup::NeedsRefresh(known) => {
                 let (this, key) = (self.clone(), key.clone());
                 self.coordinator
-                    .spawn_refresh("key-renewal", async move { this.look_key_up(&key).await.map(drop) });
+                    .spawn_refresh("key-renewal", async move { this.look_up_key(&key).await.map(drop) });
                 Ok(Some(known))
             }
-            Remembered::Nothing => Box::pin(self.look_key_up(key)).await,
+            Lookup::Miss => Box::pin(self.look_up_key(key)).await,
         }
     }
 
-    async fn look_key_up(&self, key: &AccessKey) -> Result<Option<KnownKey>, StoreError> {
+    async fn look_up_key(&self, key: &AccessKey) -> Result<Option<CachedKey>, StoreError> {
         let since = self.credentials.now();
         let Some(effective) = self.effective_key(key.as_str()).await? else {
             self.credentials.remove(key);
             return Ok(None);
         };
-        let (delegation, ends_ms, rate) = (effective.delegation(), effective.ends_ms, effective.rate);
+        let (delegation, expires_ms, rate) = (effective.delegation(), effective.expires_ms, effective.rate);
         let namespace = effective.provenance.namespace().map(|bucket| BucketId(bucket.id));
         let row = effective.key;
         let Some(secret) = self.wrapping.unwrap(&row.id, &row.wrapped_secret) else {
@@ -209,9 +215,9 @@ impl AccessKeys {
             bucket_creation,
             rate,
         };
-        let known = KnownKey {
+        let known = CachedKey {
             credential,
-            ends_ms,
+            expires_ms,
             delegation,
             name: row.name.into(),
             namespace,
@@ -220,8 +226,8 @@ impl AccessKeys {
         Ok(Some(known))
     }
 
-    /// Creates an access key, which may create buckets or not.
-    pub async fn create_key(&self, name: &str, creates_buckets: bool) -> Result<NewKey, KeyError> {
+    /// Creates an access key without operator access.
+    pub(crate) async fn create_key(&self, name: &str, creates_buckets: bool) -> Result<NewKey, KeyError> {
         let operator = false;
         self.create_key_with(
             name,
@@ -233,13 +239,13 @@ impl AccessKeys {
         .await
     }
 
-    /// Creates an access key with these rights.
+    /// Creates an access key with these permissions.
     pub(crate) async fn create_key_with(&self, name: &str, rights: KeyRights) -> Result<NewKey, KeyError> {
         self.create_key_from(name, rights, Provenance::default()).await
     }
 
     /// Creates an access key and records who created it.
-    pub async fn create_key_from(
+    pub(crate) async fn create_key_from(
         &self,
         name: &str,
         rights: KeyRights,
@@ -279,13 +285,13 @@ impl AccessKeys {
             name: name.to_owned(),
             created_ms: self.coordinator.now_ms(),
             wrapped_secret: self.wrapping.wrap(random, new.id.as_str(), &new.secret.0),
-            rights: stored(rights.creates_buckets),
+            rights: stored_rights(rights.creates_buckets),
         };
         Content::Value(KeyRow::new(key, rights.operator, provenance).write())
     }
 
     /// All access keys, without the limits that children inherit from their parents.
-    pub async fn list_keys(&self) -> Result<Vec<KeySummary>, KeyError> {
+    pub(crate) async fn list_keys(&self) -> Result<Vec<KeySummary>, KeyError> {
         Ok(self.key_rows().await?.into_iter().map(summary).collect())
     }
 
@@ -294,8 +300,8 @@ impl AccessKeys {
         Ok(rows.iter().filter_map(|(_, row)| KeyRow::read(row)).collect())
     }
 
-    /// Gives an access key a new secret, in place of the old one. Of several renewals at once, one does.
-    pub async fn renew_key(&self, id: &str) -> Result<(KeySummary, Secret), KeyError> {
+    /// Replaces the secret of an access key with a random one. Of several concurrent rotations, only one succeeds.
+    pub(crate) async fn rotate_key(&self, id: &str) -> Result<(KeySummary, Secret), KeyError> {
         let secret = self.fresh_secret();
         let random = &*self.coordinator.env.random;
         let renew = |row: &mut KeyRow| row.key.wrapped_secret = self.wrapping.wrap(random, &row.key.id, &secret.0);
@@ -304,40 +310,44 @@ impl AccessKeys {
         Ok((renewed, secret))
     }
 
-    /// Says whether an access key may create buckets.
-    pub async fn let_create_buckets(&self, id: &str, creates_buckets: bool) -> Result<KeySummary, KeyError> {
-        let change = |row: &mut KeyRow| row.key.rights = stored(creates_buckets);
+    /// Sets whether an access key may create buckets.
+    pub(crate) async fn set_creates_buckets(&self, id: &str, creates_buckets: bool) -> Result<KeySummary, KeyError> {
+        let change = |row: &mut KeyRow| row.key.rights = stored_rights(creates_buckets);
         self.change_key(id, change, KeyError::Store).await
     }
 
-    /// Says whether an access key is an operator's.
-    pub async fn let_operate(&self, id: &str, operates: bool) -> Result<KeySummary, KeyError> {
-        if operates {
+    /// Sets whether an access key has full access to the admin API.
+    pub(crate) async fn set_operator(&self, id: &str, is_operator: bool) -> Result<KeySummary, KeyError> {
+        if is_operator {
             require_format(&self.coordinator, SINCE_EXTENDED_ROWS).await?;
         }
-        let change = |row: &mut KeyRow| row.operates = operates;
+        let change = |row: &mut KeyRow| row.is_operator = is_operator;
         self.change_key(id, change, KeyError::Store).await
     }
 
-    /// An access key as it is at this moment, if there is one and it has not ended.
-    pub async fn key_now(&self, key: &AccessKey) -> Result<Option<KeySummary>, StoreError> {
+    /// Reads an access key, bypassing the cache; `None` if it does not exist, is suspended or has expired.
+    pub(crate) async fn key_now(&self, key: &AccessKey) -> Result<Option<KeySummary>, StoreError> {
         let row = self.effective_key(key.as_str()).await?;
-        let in_use = row.filter(|row| row.ends_ms.is_none_or(|ends_ms| self.coordinator.now_ms() < ends_ms));
+        let in_use = row.filter(|row| {
+            row.expires_ms
+                .is_none_or(|expires_ms| self.coordinator.now_ms() < expires_ms)
+        });
         Ok(in_use.map(summary))
     }
 
-    /// Has an access key end after so many seconds: from then on it is refused like one that does not exist.
-    pub async fn end_key(&self, id: &str, after_s: Option<u64>) -> Result<KeySummary, KeyError> {
-        let ends_ms = after_s.map(|seconds| self.coordinator.now_ms().saturating_add(seconds.saturating_mul(1000)));
-        if ends_ms.is_some() {
+    /// Makes an access key expire in `after_s` seconds, or never if that is `None`. An expired key is rejected as if it
+    /// did not exist.
+    pub(crate) async fn set_expiry(&self, id: &str, after_s: Option<u64>) -> Result<KeySummary, KeyError> {
+        let expires_ms = after_s.map(|seconds| self.coordinator.now_ms().saturating_add(seconds.saturating_mul(1000)));
+        if expires_ms.is_some() {
             require_format(&self.coordinator, SINCE_EXTENDED_ROWS).await?;
         }
-        let change = |row: &mut KeyRow| row.ends_ms = ends_ms;
+        let change = |row: &mut KeyRow| row.expires_ms = expires_ms;
         self.change_key(id, change, KeyError::Store).await
     }
 
-    /// Says how much an access key may ask of a node in a second.
-    pub async fn limit_key(&self, id: &str, rate: Rate) -> Result<KeySummary, KeyError> {
+    /// Sets the rate limits of an access key, which apply to each node separately.
+    pub(crate) async fn set_rate_limit(&self, id: &str, rate: Rate) -> Result<KeySummary, KeyError> {
         if !rate.is_unset() {
             require_format(&self.coordinator, SINCE_EXTENDED_ROWS).await?;
         }
@@ -370,16 +380,16 @@ impl AccessKeys {
             .coordinator
             .swap(&target, self.coordinator.fresh_op(), swap, u64::MAX)
             .await;
-        // Also after a failure: what was known of it may be over.
+        // Evict the key even after a failure, because the swap may have taken effect.
         self.credentials.evict_key(id);
         match swapped.map_err(|error| change_failed(error, unknown))? {
             Swapped::Written(_) => Ok(summary(row)),
-            Swapped::Refused(now) => Err(refused(id, now.as_ref())),
+            Swapped::Refused(now) => Err(conflict_error(id, now.as_ref())),
         }
     }
 
     /// Deletes an access key that owns no bucket.
-    pub async fn delete_key(&self, id: &str) -> Result<(), KeyError> {
+    pub(crate) async fn delete_key(&self, id: &str) -> Result<(), KeyError> {
         let target = Target::of(Address::access_key(id));
         let found = self.coordinator.read(&target, Fetch::Head).await.map_err(read_failed)?;
         let no_such_key = || KeyError::NoSuchKey(id.to_owned());
@@ -408,29 +418,29 @@ impl AccessKeys {
         self.credentials.evict_key(id);
         match swapped {
             Swapped::Written(_) => Ok(()),
-            Swapped::Refused(now) => Err(refused(id, now.as_ref())),
+            Swapped::Refused(now) => Err(conflict_error(id, now.as_ref())),
         }
     }
 }
 
-/// Why a key is not changed that was another one a moment ago.
-fn refused(id: &str, now: Option<&Accepted<Row>>) -> KeyError {
+/// The error for a swap that failed because the key was changed or deleted after it was read.
+fn conflict_error(id: &str, now: Option<&Accepted<Row>>) -> KeyError {
     match now.and_then(|now| now.content.live()) {
         Some(_) => KeyError::RenewedMeanwhile(id.to_owned()),
         None => KeyError::NoSuchKey(id.to_owned()),
     }
 }
 
-/// Why a secret that was just made may not be the one that counts.
+/// Converts a failed write of a key. `unknown` builds the error for a write that may have taken effect.
 fn change_failed(error: ClusterError, unknown: impl FnOnce(StoreError) -> KeyError) -> KeyError {
     match error {
-        // Where too many disks are full, the others may have taken it.
+        // Even if too many disks are full, the other replicas may have accepted the write.
         ClusterError::Unknown | ClusterError::Full => unknown(write_failed(error)),
         ClusterError::Unreached | ClusterError::Gated | ClusterError::Clock => write_failed(error).into(),
     }
 }
 
-fn stored(creates_buckets: bool) -> rows::KeyRights {
+fn stored_rights(creates_buckets: bool) -> rows::KeyRights {
     match creates_buckets {
         true => rows::KeyRights::CreateBuckets,
         false => rows::KeyRights::None,
@@ -452,8 +462,8 @@ fn summary(row: KeyRow) -> KeySummary {
         name: key.name,
         created_ms: key.created_ms,
         creates_buckets: key.rights == rows::KeyRights::CreateBuckets,
-        operator: row.operates,
-        ends_ms: row.ends_ms,
+        operator: row.is_operator,
+        ends_ms: row.expires_ms,
         rate: row.rate,
     }
 }

@@ -1,8 +1,8 @@
-//! An access key's row: what every version knows of a key, when it ends, whether its holder runs the cluster, and how much it
-//! may ask for.
+//! Encodes and decodes an access key's row: the base record that every release can read, plus extension fields for the
+//! expiry time, operator access, rate limits and provenance.
 //!
-//! A key of which nothing of this is said has the row that it always had. Older nodes cannot read the others, so none of them lets in
-//! who is out.
+//! A key without extension fields uses the base format. Older nodes cannot read an extended row, so they never accept a
+//! key whose restrictions they cannot enforce.
 
 use std::collections::BTreeMap;
 
@@ -11,38 +11,39 @@ use trellis_spec::row::{AccessKey, Base, Blob, Extended, KeyRights, Row};
 
 use super::Provenance;
 
-/// Milliseconds since the Unix epoch, as eight bytes, little endian (`docs/development/format-changes.md`).
-pub const ENDS: u16 = 1;
-/// Nothing: that it is there says that the key is an operator's.
-pub const OPERATES: u16 = 2;
+/// The expiry time in milliseconds since the Unix epoch, as a little-endian `u64`
+/// (`docs/development/format-changes.md`).
+pub const EXPIRY: u16 = 1;
+/// An empty field that is present if the key has operator access.
+pub const OPERATOR: u16 = 2;
 /// A [`Rate`] as JSON.
 pub const RATE: u16 = 3;
 /// A [`Provenance`] as JSON.
 pub const PROVENANCE: u16 = 4;
 
-/// All that an access key's row says.
+/// The decoded row of an access key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyRow {
     pub key: AccessKey,
-    /// From this moment on it is of no use: milliseconds since the Unix epoch.
-    pub ends_ms: Option<u64>,
-    /// Whether it may use the admin API.
-    pub operates: bool,
-    /// How much it may ask for in a second.
+    /// The expiry time, in milliseconds since the Unix epoch.
+    pub expires_ms: Option<u64>,
+    /// Whether the key has full access to the admin API.
+    pub is_operator: bool,
+    /// The rate limits of the key on each node.
     pub rate: Rate,
     /// Who created the key, and for which bucket.
     pub provenance: Provenance,
-    /// Those of later versions are kept.
+    /// Fields that this release cannot decode, which are preserved.
     pub fields: BTreeMap<u16, Blob>,
 }
 
 impl KeyRow {
-    /// That of a new key.
-    pub fn new(key: AccessKey, operates: bool, provenance: Provenance) -> Self {
+    /// The row of a new key.
+    pub fn new(key: AccessKey, is_operator: bool, provenance: Provenance) -> Self {
         KeyRow {
             key,
-            ends_ms: None,
-            operates,
+            expires_ms: None,
+            is_operator,
             rate: Rate::default(),
             provenance,
             fields: BTreeMap::new(),
@@ -55,13 +56,13 @@ impl KeyRow {
             .extended()
             .map(|extended| extended.fields.clone())
             .unwrap_or_default();
-        let operates = fields.remove(&OPERATES).is_some();
-        let ends = fields.remove(&ENDS);
+        let is_operator = fields.remove(&OPERATOR).is_some();
+        let expiry = fields.remove(&EXPIRY);
         let rate = fields.remove(&RATE);
-        // One that a later version wrote, and that cannot be read, is none.
+        // A rate limit in an unknown format from a later release is ignored.
         let rate = rate.and_then(|json| serde_json::from_slice(&json).ok());
-        // An end that cannot be read has come.
-        let ends_ms = ends.map(|bytes| bytes[..].try_into().map_or(0, u64::from_le_bytes));
+        // A key whose expiry time cannot be decoded counts as expired.
+        let expires_ms = expiry.map(|bytes| bytes[..].try_into().map_or(0, u64::from_le_bytes));
         let provenance = fields
             .get(&PROVENANCE)
             .and_then(|json| serde_json::from_slice(json).ok());
@@ -70,22 +71,22 @@ impl KeyRow {
         }
         let mut row = KeyRow {
             key,
-            ends_ms,
-            operates,
+            expires_ms,
+            is_operator,
             rate: rate.unwrap_or_default(),
             provenance: provenance.unwrap_or_default(),
             fields,
         };
         // An older version, which ignores parents, may have set these.
         if row.provenance.parent.is_some() {
-            (row.operates, row.key.rights, row.rate) = (false, KeyRights::None, Rate::default());
+            (row.is_operator, row.key.rights, row.rate) = (false, KeyRights::None, Rate::default());
         }
         Some(row)
     }
 
     /// Whether the row has a permission or a rate limit that a child key must not have.
     pub fn exceeds_child(&self) -> bool {
-        self.operates || self.key.rights != KeyRights::None || !self.rate.is_unset()
+        self.is_operator || self.key.rights != KeyRights::None || !self.rate.is_unset()
     }
 
     /// Whether the provenance cannot be parsed. It may restrict the key, so the key must be rejected.
@@ -95,14 +96,14 @@ impl KeyRow {
 
     pub fn write(self) -> Row {
         let mut fields = self.fields;
-        if let Some(ends_ms) = self.ends_ms {
-            fields.insert(ENDS, Blob::from(&ends_ms.to_le_bytes()[..]));
+        if let Some(expires_ms) = self.expires_ms {
+            fields.insert(EXPIRY, Blob::from(&expires_ms.to_le_bytes()[..]));
         }
-        if self.operates {
-            fields.insert(OPERATES, Blob::from(&[][..]));
+        if self.is_operator {
+            fields.insert(OPERATOR, Blob::from(&[][..]));
         }
         if !self.rate.is_unset() {
-            let json = serde_json::to_vec(&self.rate).expect("it has only texts as keys");
+            let json = serde_json::to_vec(&self.rate).expect("all of its keys are strings");
             fields.insert(RATE, Blob::from(&json[..]));
         }
         if self.provenance != Provenance::default() {

@@ -8,14 +8,15 @@ use trellis_env::Random;
 use trellis_s3api::encryption::SecretKey;
 use trellis_spec::row::Blob;
 
-/// What follows from the secret of a cluster: it encrypts and decrypts the secrets of access keys, and objects.
+/// The keys that are derived from the cluster secret: one wraps stored secrets, and the other is the default key for
+/// objects.
 pub struct SecretWrapping {
     secrets: LessSafeKey,
     objects: SecretKey,
 }
 
 impl SecretWrapping {
-    /// The wrapping of a cluster.
+    /// Derives the keys from a cluster secret.
     pub fn new(cluster_secret: &[u8; 32]) -> Self {
         let derive = |purpose: &[u8]| -> [u8; 32] {
             let key = <Blake2bMac<U32> as KeyInit>::new_from_slice(cluster_secret);
@@ -31,7 +32,7 @@ impl SecretWrapping {
         }
     }
 
-    /// The first version of the key that objects are encrypted with which name none.
+    /// The first version of the default encryption key, which is used for objects that do not name a key.
     pub(crate) fn default_key(&self) -> &SecretKey {
         &self.objects
     }

@@ -14,7 +14,7 @@ use super::rules::{History, Rules};
 use crate::common::index::BucketIndex;
 use crate::listing::scan::just_after;
 
-/// Something on which a rule is due according to this node's rows.
+/// An object, key or upload for which a rule is due according to this node's rows.
 pub(super) enum Candidate {
     /// An object in a bucket without versioning.
     Object(ObjectKey),
@@ -24,7 +24,7 @@ pub(super) enum Candidate {
 }
 
 /// The position of a scan.
-pub enum Cursor {
+pub(super) enum Cursor {
     /// At this row of the objects of a bucket without versioning.
     Objects(RowKey),
     /// At this row of the uploads.
@@ -106,7 +106,8 @@ fn due_row(index: BucketIndex, rules: &Rules, row: &RowKey, cell: &Cell<Row>) ->
     is_due.then_some(Candidate::Upload(key, upload))
 }
 
-/// The live versions of a snapshot, newest first. Every snapshot has the null version, which belongs to only one of them.
+/// The live versions of a snapshot, newest first. Every snapshot has the null version, which belongs to only one of
+/// them.
 fn live_versions(snapshot: &Snapshot<Object>, below: Option<Stamp>) -> Vec<&Version<Object>> {
     let window = Window { below, limit: u32::MAX };
     let held = snapshot.versions.values().filter_map(|held| held.content.live());

@@ -1,14 +1,14 @@
 //! Applies lifecycle rules: expires objects and versions, changes storage classes and aborts uploads.
 //!
 //! Every node scans its own rows of each bucket with rules, in rounds and at a limited rate. Those rows only provide
-//! [`candidates`]. Each candidate is evaluated again on a quorum, and is changed only if it is still what was evaluated, so an
-//! object that has been written since stays, even if it has the same content.
+//! [`candidates`]. Each candidate is evaluated again on a quorum, and is changed only if its row has not changed since.
+//! An object that has been overwritten meanwhile is therefore kept, even if it has the same content.
 //!
-//! Rules are evaluated at the [due date](trellis_spec::date), so one wrong clock cannot expire anything early.
+//! Rules are evaluated at the [due date](trellis_spec::date), so one skewed clock cannot expire anything early.
 
 mod candidates;
 mod rules;
-pub mod versions;
+pub(crate) mod versions;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,7 +26,7 @@ use trellis_spec::register::{Content, Fetch};
 use trellis_spec::row::{Row, RowKey, UploadId};
 
 use crate::buckets::Buckets;
-use crate::commit::{Commit, CommitMode, Committed, Committer, Outcome};
+use crate::commit::{Commit, CommitMode, CommitResult, Committer, Outcome};
 use crate::common::cause::ChangeCause;
 use crate::common::ids::bucket_id;
 use crate::common::index::BucketIndex;
@@ -38,17 +38,17 @@ use crate::uploads::Uploads;
 use candidates::{Candidate, Cursor};
 use rules::Rules;
 
-/// How often in a day rules are carried out. They take effect at midnight.
+/// The number of rounds per day. Actions become due at midnight.
 const ROUNDS_PER_DAY: u64 = 24;
-/// Rows of one step.
+/// The number of rows that one step of a scan reads.
 const STEP_ROWS: usize = 256;
 
-/// What was done since the process started.
+/// The counters of the lifecycle worker since the process started.
 #[derive(Debug, Default)]
-pub struct LifecycleWork {
+pub struct LifecycleCounters {
     /// Expired objects and versions, and aborted uploads.
     pub ended: AtomicU64,
-    /// Rounds that are over.
+    /// Completed rounds.
     pub rounds: AtomicU64,
 }
 
@@ -62,13 +62,13 @@ pub(crate) struct LifecycleWorker {
     pub(crate) committer: Arc<Committer>,
     /// The length of a day in lifecycle rules, in milliseconds.
     pub(crate) day_ms: u64,
-    pub work: Arc<LifecycleWork>,
+    pub work: Arc<LifecycleCounters>,
 }
 
 impl LifecycleWorker {
-    /// Carries out the rules of all buckets, for as long as the node runs.
+    /// Applies the rules of all buckets until the node stops.
     #[boxed]
-    pub async fn run(self: Arc<Self>) {
+    pub(crate) async fn run(self: Arc<Self>) {
         let (env, progress) = (&self.coordinator.env, self.coordinator.worker_progress());
         let clock = &env.clock;
         progress.register(Worker::Lifecycle);
@@ -95,7 +95,7 @@ impl LifecycleWorker {
     async fn apply_to_buckets(&self, buckets: &[BucketInfo]) {
         let (env, progress) = (&self.coordinator.env, self.coordinator.worker_progress());
         for bucket in buckets.iter().filter(|bucket| !self.local_shards(bucket).is_empty()) {
-            self.coordinator.rest(1).await;
+            self.coordinator.throttle_steps(1).await;
             match self.apply_to_bucket(bucket).await {
                 Ok(0) | Err(StoreError::NoSuchBucket) => {}
                 Ok(changes) => {
@@ -129,10 +129,7 @@ impl LifecycleWorker {
             Some(_) => Cursor::Key(RowKey::new()),
             None => Cursor::Objects(index.objects_from(b"")),
         };
-        let (objects, uploads) = (
-            rules.concern_objects().then_some(objects),
-            index.uploads_from(b"", None),
-        );
+        let (objects, uploads) = (rules.affect_objects().then_some(objects), index.uploads_from(b"", None));
         let mut changes = 0;
         for mut next in [objects, Some(Cursor::Uploads(uploads))] {
             // The rules are read for every step, because they may have been changed or removed.
@@ -141,10 +138,11 @@ impl LifecycleWorker {
             {
                 let mut due;
                 (due, next) = candidates::scan(&self.coordinator, index, &rules, cursor)?;
-                // All replicas find the same candidates. In random order, they share the work instead of competing for it.
+                // All replicas find the same candidates. In random order, they share the work instead of competing for
+                // it.
                 due.sort_by_cached_key(|_| self.coordinator.env.random_u64());
                 for candidate in due {
-                    self.coordinator.rest(2).await;
+                    self.coordinator.throttle_steps(2).await;
                     if !self.coordinator.allows_deletion() {
                         return Ok(changes);
                     }
@@ -154,7 +152,7 @@ impl LifecycleWorker {
                         Candidate::Upload(key, upload) => self.abort_if_due(bucket, &rules, key, *upload).await?,
                     };
                 }
-                self.coordinator.rest(1).await;
+                self.coordinator.throttle_steps(1).await;
             }
         }
         Ok(changes)
@@ -196,7 +194,7 @@ impl LifecycleWorker {
     ) -> Result<u64, StoreError> {
         let aborted = match self.uploads.stored_upload(bucket, key, upload).await {
             Ok(stored) if rules.is_upload_due(key, &stored.row) => {
-                self.uploads.give_up(bucket, key, &stored).await.map(|()| true)
+                self.uploads.abort_stored(bucket, key, &stored).await.map(|()| true)
             }
             stored => stored.map(|_| false),
         };
@@ -242,12 +240,12 @@ impl LifecycleWorker {
             mode: CommitMode::Replace { current },
         };
         let committed = self.committer.commit(commit).await.and_then(Outcome::finish);
-        let applied = committed.map(|committed| matches!(committed, Committed::Done(_)));
+        let applied = committed.map(|committed| matches!(committed, CommitResult::Done(_)));
         self.record(applied, cause == ChangeCause::Transition)
     }
 
-    /// Counts an action if it was applied, and returns the number of changes. Losing a race against a client or another node's
-    /// worker is not an error: if the action is still due, the next round applies it.
+    /// Counts an action if it was applied, and returns the number of changes. Losing a race against a client or another
+    /// node's worker is not an error: if the action is still due, the next round applies it.
     fn record(&self, applied: Result<bool, StoreError>, is_transition: bool) -> Result<u64, StoreError> {
         let rows = match applied {
             Ok(is_applied) => u64::from(is_applied),

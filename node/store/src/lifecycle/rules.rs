@@ -21,7 +21,7 @@ pub(super) struct Rules {
 
 impl Rules {
     /// Whether any rule can act on an object or a version.
-    pub(super) fn concern_objects(&self) -> bool {
+    pub(super) fn affect_objects(&self) -> bool {
         self.lifecycle.prefixes().next().is_some()
     }
 
@@ -39,7 +39,8 @@ impl Rules {
         self.action(key, Timestamp::from_ms(object.modified_ms), Some(object), position)
     }
 
-    /// The action that is due for a version. The deletion of a locked version is not due; replicas would reject it anyway.
+    /// The action that is due for a version. The deletion of a locked version is not due; replicas would reject it
+    /// anyway.
     fn version_action(&self, key: &ObjectKey, version: &Version<Object>, position: Position) -> Option<Action> {
         let is_deletable = version.lock.permits_deletion(self.now.ms(), Bypass::None);
         self.action(key, created(version), version.body.object(), position)

@@ -1,12 +1,13 @@
 //! Applies lifecycle rules to one key of a versioned bucket.
 //!
-//! Every change is conditional on the object that was evaluated, so concurrent workers and clients cannot make it apply twice
-//! or to a newer object.
+//! Every change is conditional on the object that was evaluated, so concurrent workers and clients cannot make it apply
+//! twice or to a newer object.
 //!
-//! A version's position cannot be part of that condition, because it depends on other rows. Immediately before it changes a
-//! noncurrent version, the worker therefore verifies that the version that was current in the listing still exists. If a client
-//! deletes all newer versions by ID between that read and the deletion, the version is deleted although it has just become
-//! current. The result is the same as if the rule had been applied just before the client's deletion.
+//! A version's position cannot be part of that condition, because it depends on other rows. Immediately before it
+//! changes a noncurrent version, the worker therefore verifies that the version that was current in the listing still
+//! exists. If a client deletes all newer versions by ID between that read and the deletion, the version is deleted
+//! although it has just become current. The result is the same as if the rule had been applied just before the client's
+//! deletion.
 
 use trellis_cluster::{KeyCommand, KeyOutcome};
 use trellis_env::boxed;
@@ -21,12 +22,12 @@ use trellis_spec::version::{Version, Window};
 
 use super::rules::History;
 use super::{LifecycleWorker, STEP_ROWS};
-use crate::commit::version::{Added, VersionCommit};
+use crate::commit::version::{AddResult, VersionCommit};
 use crate::common::cause::ChangeCause;
 use crate::common::support::CoordinatorExt;
 use crate::object::attributes::STORAGE_CLASS;
-use crate::object::delete::{Removed, VersionDeletion};
-use crate::object::locate::Addressed;
+use crate::object::delete::{DeleteResult, VersionDeletion};
+use crate::object::locate::ObjectRef;
 use crate::versions::unexpected;
 
 impl LifecycleWorker {
@@ -53,7 +54,7 @@ impl LifecycleWorker {
             let due: Vec<_> = listed.versions.iter().filter_map(visit).collect();
             // Oldest first, because the age of a noncurrent version depends on its successor.
             for (version, action) in due.into_iter().rev() {
-                self.coordinator.rest(1).await;
+                self.coordinator.throttle_steps(1).await;
                 let newer = history.current.as_ref().filter(|current| current.id != version.id);
                 if let Some(newer) = newer
                     && !self.still_exists(bucket, key, newer).await?
@@ -71,7 +72,7 @@ impl LifecycleWorker {
                 break;
             };
             window = Window::at_or_below(bound, limit);
-            self.coordinator.rest(1).await;
+            self.coordinator.throttle_steps(1).await;
         }
         Ok(changes)
     }
@@ -112,7 +113,7 @@ impl LifecycleWorker {
                     until_us: u64::MAX,
                 };
                 let added = self.committer.add_version(commit).await;
-                added.map(|added| matches!(added, Added::Version(_)))
+                added.map(|added| matches!(added, AddResult::Version(_)))
             }
             Action::DeleteVersion => {
                 let deletion = VersionDeletion {
@@ -122,13 +123,13 @@ impl LifecycleWorker {
                     cause: ChangeCause::Expire,
                 };
                 let removed = self.objects.delete_version(bucket, key, deletion).await;
-                removed.map(|removed| matches!(removed, Removed::Version(Some(_))))
+                removed.map(|removed| matches!(removed, DeleteResult::Version(Some(_))))
             }
             Action::Transition(class) => {
                 let header = (STORAGE_CLASS.to_owned(), Some(class.to_owned()));
                 unchanged.headers.extend([header]);
                 let (at, object) = (
-                    Addressed {
+                    ObjectRef {
                         bucket,
                         key,
                         id: Some(id),

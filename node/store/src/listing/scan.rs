@@ -1,4 +1,4 @@
-//! Listing objects and uploads: ranges of rows, as a majority holds them.
+//! Lists objects and uploads by reading ranges of rows from a quorum.
 
 use std::ops::Bound;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use trellis_s3api::object::version::VersionId;
 use trellis_s3api::object::{ObjectKey, Timestamp};
 use trellis_s3api::store::scan::{ListedObject, ObjectPage, Scan, UploadBound, UploadInfo, UploadPage, UploadScan};
 use trellis_s3api::store::versions::{ListedVersion, VersionBound, VersionPage, VersionScan};
-use trellis_spec::listing::{Counted, Page};
+use trellis_spec::listing::{Page, ReplyFilter};
 use trellis_spec::register::{Content, Value};
 use trellis_spec::row::{Gate, Row, RowKey, Summary, Upload};
 
@@ -26,8 +26,8 @@ use crate::read_failed;
 use crate::uploads::{Uploads, is_unfinished};
 use crate::versions::convert::stored_id;
 
-/// Where much was deleted, a page costs as much as many rows.
-pub(crate) const SCAN_LEAST_ROWS: usize = 128;
+/// The minimum number of rows to request. In a range with many tombstones, even a short page must read many rows.
+pub(crate) const SCAN_MIN_ROWS: usize = 128;
 
 impl Objects {
     /// Objects in key order.
@@ -66,7 +66,8 @@ impl Objects {
             Bound::Included(from) => index.objects_from(from.as_bytes()).max(prefix.clone()),
             Bound::Excluded(from) => just_after(index.objects_from(from.as_bytes())).max(prefix.clone()),
         };
-        let found = range::<Summary>(&self.coordinator, &self.buckets, bucket, from, &prefix, scan.limit).await?;
+        let found =
+            first_live_rows::<Summary>(&self.coordinator, &self.buckets, bucket, from, &prefix, scan.limit).await?;
         if found.gate.invalidates_unversioned_read::<NodeRules>() {
             return Ok(None);
         }
@@ -96,7 +97,8 @@ impl Uploads {
         let index = BucketIndex::of(bucket);
         let prefix = index.uploads_from(scan.prefix.as_bytes(), None);
         let start = uploads_start(index, &scan.from).max(prefix.clone());
-        let found = range::<Row>(&self.coordinator, &self.buckets, bucket, start, &prefix, scan.limit).await?;
+        let found =
+            first_live_rows::<Row>(&self.coordinator, &self.buckets, bucket, start, &prefix, scan.limit).await?;
         let key = |row: &[u8]| {
             let (key, upload) = index.upload_key(row)?;
             Some((String::from_utf8(key).ok()?, upload_text(upload)))
@@ -105,7 +107,7 @@ impl Uploads {
             let (key, id) = key(row)?;
             let upload = open_upload(value)?;
             let initiated = Timestamp::from_ms(upload.initiated_ms);
-            let checksum = attributes::agreement(&upload.headers);
+            let checksum = attributes::upload_checksum(&upload.headers);
             Some(UploadInfo {
                 key: ObjectKey::parse(key).ok()?,
                 id,
@@ -124,17 +126,17 @@ impl Uploads {
     }
 }
 
-/// The first live rows from `from` on: lists on over what was deleted, or skips it, until there is one, or nothing more.
-async fn range<V: Listable>(
+/// The first live rows at or after `from`. Reads or skips tombstones until it finds a live row or the range ends.
+async fn first_live_rows<V: Listable>(
     coordinator: &Coordinator,
     buckets: &Buckets,
     bucket: &BucketInfo,
     from: RowKey,
     prefix: &RowKey,
     limit: usize,
-) -> Result<Live<V>, StoreError> {
+) -> Result<LivePage<V>, StoreError> {
     let limits = &coordinator.limits;
-    let scanning = scan_on(
+    let scanning = scan_until_live(
         coordinator,
         buckets,
         bucket,
@@ -147,60 +149,60 @@ async fn range<V: Listable>(
     scanned.map_err(|_| StoreError::Unavailable("the listing timed out".to_owned()))?
 }
 
-async fn scan_on<V: Listable>(
+async fn scan_until_live<V: Listable>(
     coordinator: &Coordinator,
     buckets: &Buckets,
     bucket: &BucketInfo,
     mut from: RowKey,
     prefix: &RowKey,
     limit: usize,
-) -> Result<Live<V>, StoreError> {
-    let most = coordinator.limits.scan_max_rows;
-    let mut rows = limit.max(SCAN_LEAST_ROWS).min(most);
+) -> Result<LivePage<V>, StoreError> {
+    let max_rows = coordinator.limits.scan_max_rows;
+    let mut rows = limit.max(SCAN_MIN_ROWS).min(max_rows);
     let (mut skips, mut gate) = (true, Gate::Open);
     loop {
         let span = Span {
             from,
             ..BucketIndex::of(bucket).span(prefix.clone(), rows)
         };
-        let listed = coordinator.list_as::<V>(&span, Counted::All).await;
+        let listed = coordinator.list_as::<V>(&span, ReplyFilter::All).await;
         let listed = listed.map_err(read_failed)?;
         buckets.check_gate(bucket, listed.gate).await?;
         gate = gate.combined(listed.gate);
         match listed.page.bound.clone() {
             Some(bound) if listed.page.live().next().is_none() => from = bound,
-            Some(_) | None => return Ok(Live::first(listed.page, limit, gate)),
+            Some(_) | None => return Ok(LivePage::first(listed.page, limit, gate)),
         }
-        if skips && listed.page.rows.len() >= SCAN_LEAST_ROWS {
+        if skips && listed.page.rows.len() >= SCAN_MIN_ROWS {
             let rest = Span {
                 from: from.clone(),
                 ..span
             };
             match coordinator.skip_deleted(&rest).await {
-                Some(behind) if behind == rest.to => {
-                    return Ok(Live {
+                Some(skipped_to) if skipped_to == rest.to => {
+                    return Ok(LivePage {
                         rows: Vec::new(),
                         resume: None,
                         gate,
                     });
                 }
-                Some(behind) => from = behind,
+                Some(skipped_to) => from = skipped_to,
                 None => skips = false,
             }
         }
-        rows = (rows * 2).min(most);
+        rows = (rows * 2).min(max_rows);
     }
 }
 
-/// Live rows, and the last one up to which everything was seen if there may be more.
-struct Live<V> {
+/// A page of live rows. If more may follow, `resume` is the last row key that the page covers.
+struct LivePage<V> {
     rows: Vec<(RowKey, V)>,
     resume: Option<RowKey>,
     /// The gate, as the replicas reported it.
     gate: Gate,
 }
 
-impl<V: Value> Live<V> {
+impl<V: Value> LivePage<V> {
     fn first(page: Page<RowKey, V>, limit: usize, gate: Gate) -> Self {
         let last_seen = page.bound.and_then(|_| page.rows.keys().next_back().cloned());
         let live = page.rows.into_iter().filter_map(|(key, held)| match held.content {
@@ -211,7 +213,7 @@ impl<V: Value> Live<V> {
         let rows: Vec<(RowKey, V)> = live.by_ref().take(limit).collect();
         let last_taken = rows.last().map(|(key, _)| key.clone());
         let resume = live.next().map_or(last_seen, |_| last_taken);
-        Live { rows, resume, gate }
+        LivePage { rows, resume, gate }
     }
 }
 
@@ -222,7 +224,7 @@ fn uploads_start(index: BucketIndex, from: &UploadBound) -> RowKey {
         UploadBound::Key(Bound::Excluded(key)) => index.uploads_after(key.as_bytes()),
         UploadBound::After(key, upload) => match upload_id(upload) {
             Some(upload) => just_after(index.uploads_from(key.as_bytes(), Some(upload))),
-            // Clients may name anything as a marker: what no upload can have comes before all of the key's.
+            // Clients can send any marker. An invalid upload ID sorts before all uploads of the key.
             None => index.uploads_from(key.as_bytes(), None),
         },
     }

@@ -10,7 +10,7 @@ use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::store::search::{FoundObject, Search, SearchPage};
 use trellis_spec::gate::{Gate, GateState};
-use trellis_spec::listing::Counted;
+use trellis_spec::listing::ReplyFilter;
 use trellis_spec::row::RowKey;
 use trellis_spec::search::{Hit, Section};
 
@@ -87,7 +87,8 @@ impl Searcher<'_> {
         Ok(page)
     }
 
-    /// The matches of one round, as far as its sections could be read in time. `versioning` is the gate of a versioned bucket.
+    /// The matches of one round, as far as its sections could be read in time. `versioning` is the gate of a versioned
+    /// bucket.
     async fn round(&self, versioning: Option<GateState>, from: &[u8], wanted: usize) -> Result<Matches, ClusterError> {
         let index = BucketIndex::of(self.bucket);
         let range = index.keys(
@@ -128,7 +129,8 @@ impl Searcher<'_> {
         Ok(all)
     }
 
-    /// Reads pages until `end`, the deadline or `wanted` matches. It reads at least one, so that a search always advances.
+    /// Reads pages until `end`, the deadline or `wanted` matches. It reads at least one, so that a search always
+    /// advances.
     async fn read_section(
         &self,
         versioning: Option<GateState>,
@@ -155,7 +157,8 @@ impl Searcher<'_> {
         Ok(all)
     }
 
-    /// An ordinary page of heads, whose suspects have been repaired. In a versioned bucket, it can extend beyond `end`.
+    /// An ordinary listing page of rows without their bodies, in which suspect rows have been repaired. In a versioned
+    /// bucket, it can extend beyond `end`.
     async fn read_page(
         &self,
         versioning: Option<GateState>,
@@ -172,7 +175,7 @@ impl Searcher<'_> {
         let mut span = index.span(index.objects_from(prefix.as_bytes()), limit);
         span.from = index.objects_from(&from);
         span.to = end.map_or(span.to, |end| index.objects_from(end));
-        let listed = coordinator.list(&span, Counted::All).await?;
+        let listed = coordinator.list(&span, ReplyFilter::All).await?;
         let object_key = |row: &RowKey| index.object_key(row).map(<[u8]>::to_vec);
         let live = listed.page.live();
         Ok(KeyPage {

@@ -3,15 +3,15 @@
 use trellis_cluster::{Coordinator, Span, version_of};
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
-use trellis_spec::listing::Counted;
+use trellis_spec::listing::ReplyFilter;
 use trellis_spec::row::Object;
 use trellis_spec::version::Version;
 
 use crate::common::index::BucketIndex;
 use crate::read_failed;
 
-/// A scan of a bucket on a quorum. It includes every version that was acknowledged before it started, and pending versions.
-/// An object in a bucket without versioning appears as a null version.
+/// A scan of a bucket on a quorum. It includes every version that was acknowledged before it started, and pending
+/// versions. An object in a bucket without versioning appears as a null version.
 pub(crate) struct VersionRows<'a> {
     coordinator: &'a Coordinator,
     index: BucketIndex,
@@ -23,7 +23,7 @@ pub(crate) struct VersionRows<'a> {
 type Page = Vec<(String, Version<Object>)>;
 
 impl<'a> VersionRows<'a> {
-    pub fn of(coordinator: &'a Coordinator, bucket: &BucketInfo) -> Self {
+    pub(crate) fn of(coordinator: &'a Coordinator, bucket: &BucketInfo) -> Self {
         let index = BucketIndex::of(bucket);
         let span = |table| index.span(table, coordinator.limits.scan_max_rows);
         let remaining = [index.versions(), index.objects_from(b"")].map(span).into();
@@ -39,7 +39,7 @@ impl<'a> VersionRows<'a> {
         let Some(span) = self.remaining.pop() else {
             return Ok(None);
         };
-        let listed = self.coordinator.list(&span, Counted::All).await;
+        let listed = self.coordinator.list(&span, ReplyFilter::All).await;
         let page = listed.map_err(read_failed)?.page;
         let versions = page.live().filter_map(|(row, value)| {
             let key = String::from_utf8_lossy(&self.index.version_key(row)?).into_owned();

@@ -13,23 +13,24 @@ use trellis_spec::version::lock::Lock;
 use trellis_spec::version::{Condition, VersionId};
 
 use super::Objects;
-use super::locate::{Addressed, Located};
+use super::locate::{FoundVersion, ObjectRef};
 use crate::common::cause::ChangeCause;
 use crate::common::support::CoordinatorExt;
 use crate::versions::convert::{delete_marker, is_delete_marker, stored_change};
 use crate::versions::{rejection, unexpected};
 
 impl Objects {
-    /// Changes headers of the version `id`, which held `object` when it was read. Returns `None` if the change's condition fails.
+    /// Changes headers of the version `id`, which held `object` when it was read. Returns `None` if the change's
+    /// condition fails.
     #[boxed]
     pub(crate) async fn amend<'a>(
         &'a self,
-        at: Addressed<'a>,
+        at: ObjectRef<'a>,
         (id, object): (VersionId, &Object),
         change: ObjectChange,
         cause: ChangeCause,
-    ) -> Result<Option<Located>, StoreError> {
-        let (Addressed { bucket, key, .. }, op) = (at, self.coordinator.fresh_op());
+    ) -> Result<Option<FoundVersion>, StoreError> {
+        let (ObjectRef { bucket, key, .. }, op) = (at, self.coordinator.fresh_op());
         let event = self
             .notifier
             .record_version(bucket, key, id, op, change.amend(object), cause)
@@ -61,13 +62,13 @@ impl Objects {
         };
         event.made(stamp);
         self.versions.reconcile_later(bucket, key).await;
-        Located::of_version(at, Some(amended)).map(Some)
+        FoundVersion::of_version(at, Some(amended)).map(Some)
     }
 
     /// Changes the retention or the legal hold of a version.
     #[boxed]
-    pub async fn change_lock<'a>(&'a self, at: Addressed<'a>, change: LockChange) -> Result<ObjectInfo, StoreError> {
-        let Addressed { bucket, key, .. } = at;
+    pub async fn change_lock<'a>(&'a self, at: ObjectRef<'a>, change: LockChange) -> Result<ObjectInfo, StoreError> {
+        let ObjectRef { bucket, key, .. } = at;
         self.coordinator.note_operation();
         let has_object_lock = self
             .buckets
@@ -115,11 +116,11 @@ impl Objects {
         }
         event.made(stamp);
         self.versions.reconcile_later(bucket, key).await;
-        self.head(Addressed { id: Some(id), ..at }).await
+        self.head(ObjectRef { id: Some(id), ..at }).await
     }
 
     /// Ensures that no write from before versioning was enabled can still replace the null version.
-    async fn prepare_null_lock(&self, at: Addressed<'_>) -> Result<(), StoreError> {
+    async fn prepare_null_lock(&self, at: ObjectRef<'_>) -> Result<(), StoreError> {
         let options = || KeyOptions {
             needs_all_replicas: null_lock_needs_all_replicas::<NodeRules>(),
             ..KeyOptions::default()

@@ -1,4 +1,5 @@
-//! Reads and changes the row of an annotation, in order with the lock of its version ([`trellis_spec::version::annotation`]).
+//! Reads and changes the row of an annotation, in order with the lock of its version
+//! ([`trellis_spec::version::annotation`]).
 
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use trellis_spec::version::annotation::{Protection, Verdict, guard, rereads_lock
 use trellis_spec::version::lock::Bypass;
 
 use super::Objects;
-use super::locate::{Addressed, Located};
+use super::locate::{FoundVersion, ObjectRef};
 use crate::common::index::BucketIndex;
 use crate::common::support::CoordinatorExt;
 use crate::{read_failed, write_failed};
@@ -33,7 +34,7 @@ pub(crate) struct AnnotationRows {
 /// A client's request to put or delete an annotation.
 pub(super) struct AnnotationChange<'a> {
     /// The version, by its ID.
-    version: Addressed<'a>,
+    version: ObjectRef<'a>,
     /// The object that the version held.
     object: VersionId,
     modified_ms: u64,
@@ -42,7 +43,7 @@ pub(super) struct AnnotationChange<'a> {
     bypass: Bypass,
 }
 
-/// Why an attempt did not finish.
+/// Why an attempt to change an annotation did not finish.
 enum Stop {
     Cluster(ClusterError),
     Store(StoreError),
@@ -57,7 +58,7 @@ impl From<ClusterError> for Stop {
 }
 
 impl AnnotationRows {
-    pub(super) fn of(at: Addressed<'_>, located: &Located) -> Self {
+    pub(super) fn of(at: ObjectRef<'_>, located: &FoundVersion) -> Self {
         AnnotationRows {
             prefix: BucketIndex::of(at.bucket).annotations(at.key, located.object.version),
             protection: located.protection(),
@@ -70,14 +71,14 @@ impl AnnotationRows {
 }
 
 impl<'a> AnnotationChange<'a> {
-    pub(super) fn new(at: Addressed<'a>, located: &Located, name: &'a AnnotationName, bypass: Bypass) -> Self {
+    pub(super) fn new(at: ObjectRef<'a>, located: &FoundVersion, name: &'a AnnotationName, bypass: Bypass) -> Self {
         let id = Some(
             located
                 .version
                 .map_or(trellis_spec::version::VersionId::Null, |(id, _)| id),
         );
         AnnotationChange {
-            version: Addressed { id, ..at },
+            version: ObjectRef { id, ..at },
             object: located.object.version,
             modified_ms: located.object.modified_ms,
             rows: AnnotationRows::of(at, located),
@@ -87,7 +88,7 @@ impl<'a> AnnotationChange<'a> {
     }
 }
 
-/// The text in a live annotation row.
+/// The content of a live annotation row.
 pub(super) fn text_in(row: &Accepted<Row>) -> Option<&Object> {
     Some(&row.content.live()?.annotation()?.text)
 }
@@ -133,7 +134,7 @@ impl Objects {
         op: OpId,
         protection: Protection,
     ) -> Result<(), StoreError> {
-        // A text that its sole replica has lost stays corrupt, but can still be listed.
+        // If the sole replica has lost the content, the annotation stays corrupt, but can still be listed.
         let fetch = match self.coordinator.is_lost_here(target) {
             true => Fetch::Head,
             false => Fetch::Full,
@@ -143,7 +144,7 @@ impl Objects {
         };
         let (guard, content) = (guard::<NodeRules>(Some(op)), found.content);
         let sealing = protection.label(self.coordinator.fresh_op());
-        // The value names the same blocks as the one that it replaces, so their references need no deadline.
+        // The value refers to the same blocks as the one that it replaces, so their references need no deadline.
         match self
             .coordinator
             .swap(target, sealing, Swap { guard, content }, u64::MAX)
@@ -154,8 +155,8 @@ impl Objects {
         }
     }
 
-    /// Replaces the row `found` with `content`, and retries lost races until the request deadline. Returns the stamp of the change,
-    /// or `None` if a concurrent request has deleted the annotation that was to be deleted.
+    /// Replaces the row `found` with `content`, and retries lost races until the request deadline. Returns the stamp of
+    /// the change, or `None` if a concurrent request has deleted the annotation that was to be deleted.
     #[boxed]
     pub(super) async fn change_annotation<'a>(
         &'a self,
@@ -185,8 +186,8 @@ impl Objects {
     ) -> Result<Option<Stamp>, StoreError> {
         let (target, deadline) = (change.rows.target(change.name), self.retry_deadline());
         let limit = Duration::from_millis(self.coordinator.limits.request_deadline_ms);
-        let turn = self.annotation_turns.take(&target.address.key);
-        let _turn = (self.coordinator.env.timeout(limit, turn).await).map_err(|_| StoreError::SlowDown)?;
+        let row_lock = self.annotation_locks.take(&target.address.key);
+        let _row_lock = (self.coordinator.env.timeout(limit, row_lock).await).map_err(|_| StoreError::SlowDown)?;
         let new = content.live().and_then(Row::annotation).map(|new| new.text.version);
         let repeats_writes = self.coordinator.limits.unconditional_writes == WriteMode::Available;
         loop {
@@ -221,8 +222,8 @@ impl Objects {
         }
     }
 
-    /// Checks the lock if the change replaces the value of an operation, and otherwise the number of annotations. Concurrent
-    /// requests can exceed that limit.
+    /// Checks the lock if the change replaces the value of an operation, and otherwise the number of annotations.
+    /// Concurrent requests can exceed that limit.
     async fn check_change(&self, change: &AnnotationChange<'_>, replaced: Option<OpId>) -> Result<(), Stop> {
         let Some(replaced) = replaced else {
             let all = AnnotationScan::first(ANNOTATIONS_MAX);
@@ -249,7 +250,7 @@ impl Objects {
 
     /// Reads the versions that hold the object again. A PUT can leave an extra version, which shares the annotations.
     async fn protections_now(&self, change: &AnnotationChange<'_>) -> Result<Vec<Protection>, StoreError> {
-        let Addressed { bucket, key, .. } = change.version;
+        let ObjectRef { bucket, key, .. } = change.version;
         let others = async {
             match self.buckets.settings_of(bucket).await?.object_lock() {
                 Some(_) => (self.versions.holding(bucket, key, change.object, change.modified_ms)).await,

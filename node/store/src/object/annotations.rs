@@ -1,7 +1,7 @@
 //! Annotations: separate rows, keyed by the version of their object.
 //!
-//! A request that replaces or deletes an object does not touch them, and the collector removes them once their version is dead.
-//! A copy gets its annotations before its own row, so that it is never seen without them.
+//! A request that replaces or deletes an object does not touch them, and the collector removes them once their version
+//! is dead. A copy gets its annotations before its own row, so that it is never seen without them.
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use trellis_cluster::{SINCE_ANNOTATIONS, Span};
@@ -14,22 +14,22 @@ use trellis_s3api::error::StoreError;
 use trellis_s3api::object::condition::WriteCondition;
 use trellis_s3api::object::lock::Bypass;
 use trellis_s3api::object::{Metadata, ObjectInfo, ObjectKey};
-use trellis_s3api::settings::quota::Held;
+use trellis_s3api::settings::quota::Usage;
 use trellis_s3api::store::annotations::{
     Annotation, AnnotationName, AnnotationPage, AnnotationScan, PutAnnotation, copied, seal,
 };
 use trellis_s3api::store::scan::Page;
-use trellis_spec::listing::Counted;
+use trellis_spec::listing::ReplyFilter;
 use trellis_spec::register::{Accepted, Content, Fetch};
-use trellis_spec::row::{Address, Annotation as Stored, NeededBy, Object, Row, VersionId, successor};
+use trellis_spec::row::{Address, Annotation as AnnotationRow, NeededBy, Object, Row, VersionId, successor};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::version::annotation::Protection;
 
 use super::annotation_rows::{AnnotationChange, AnnotationRows, text_in};
 use super::envelope::Sealing;
-use super::locate::{Addressed, with_version};
+use super::locate::{ObjectRef, with_version};
 use super::{Objects, OpenObject, attributes};
-use crate::body::ingest::{Ingested, Owner, ingest};
+use crate::body::ingest::{Owner, StoredBody, ingest};
 use crate::common::cause::ChangeCause;
 use crate::common::index::BucketIndex;
 use crate::common::support::{CoordinatorExt, deadline_for, require_format};
@@ -46,7 +46,7 @@ struct Annotated<'a> {
     object: Address,
     version: VersionId,
     rows: &'a AnnotationRows,
-    /// No later stamp will carry the version.
+    /// The version is not proposed under a later stamp than this.
     until_us: u64,
     /// The client's request. A copy has none, because its version is not visible yet.
     change: Option<&'a AnnotationChange<'a>>,
@@ -59,7 +59,7 @@ pub(super) struct CopiedAnnotations<'a> {
     /// The metadata of the copy, which determine their encryption.
     pub(super) metadata: &'a Metadata,
     pub(super) checksum: Option<Algorithm>,
-    /// How many bytes the copy writes besides them.
+    /// The number of bytes that the copy writes in addition to the annotations.
     pub(super) other_bytes: u64,
 }
 
@@ -71,14 +71,14 @@ impl Objects {
     #[boxed]
     pub async fn annotate<'a>(
         &'a self,
-        at: Addressed<'a>,
+        at: ObjectRef<'a>,
         put: PutAnnotation,
         text: Incoming,
         bypass: Bypass,
     ) -> Result<ObjectInfo, StoreError> {
         require_format(&self.coordinator, SINCE_ANNOTATIONS).await?;
         self.coordinator.note_operation();
-        let (Addressed { bucket, key, .. }, located) = (at, self.locate(at, Fetch::Head).await?);
+        let (ObjectRef { bucket, key, .. }, located) = (at, self.locate(at, Fetch::Head).await?);
         let (object, version) = (&located.object, located.version);
         put.object.holds(Some(&self.envelopes.etags.decrypt(&object.etag)))?;
         let change = AnnotationChange::new(at, &located, &put.name, stored_bypass(bypass));
@@ -92,24 +92,24 @@ impl Objects {
         };
         let (metadata, text) = seal(&*self.encryption_keys, &attributes::to_metadata(&object.headers), text).await?;
         let (op, id) = (self.coordinator.fresh_op(), version.map(|(id, _)| id));
-        let noted = self
+        let event = self
             .notifier
             .record_change(bucket, (key, id), op, Some(object), ChangeCause::PutAnnotation)
             .await?;
         match self.write_text(&annotated, &put.name, metadata, text).await {
             Ok((info, stamp)) => {
-                noted.made(stamp);
+                event.made(stamp);
                 Ok(with_version(info, version))
             }
             Err(error @ (StoreError::ObjectLocked | StoreError::TooManyAnnotations)) => {
-                noted.not_made();
+                event.not_made();
                 Err(error)
             }
             Err(error) => Err(error),
         }
     }
 
-    /// Stores a text, and writes the row that has it.
+    /// Stores the content of an annotation, and then writes its row.
     #[boxed]
     async fn write_text(
         &self,
@@ -120,8 +120,8 @@ impl Objects {
     ) -> Result<(ObjectInfo, Stamp), StoreError> {
         let target = of.rows.target(name);
         let bytes = text.announced_size().unwrap_or_default();
-        let more = Held { objects: 0, bytes };
-        let _admitted = self.quotas.admit_more(of.bucket, &target, more).await?;
+        let more = Usage { objects: 0, bytes };
+        let _admitted = self.quotas.admit_row(of.bucket, &target, more).await?;
         let owner = Owner {
             row: target.address.clone(),
             version: self.coordinator.fresh_version(),
@@ -129,7 +129,7 @@ impl Objects {
         };
         let stream = owner.version.0;
         let sealing = text.set_stream(&stream).and_then(|key| Sealing::new(key, stream));
-        let Ingested { body, digests } = ingest(&self.coordinator, &owner, text).await?;
+        let StoredBody { body, digests } = ingest(&self.coordinator, &owner, text).await?;
         let text = self.new_object(&owner.row.key, owner.version, &metadata, (body, &digests), sealing);
         let info = ObjectInfo {
             checksum: digests.object_checksum(),
@@ -140,7 +140,7 @@ impl Objects {
             version: of.version,
             until: of.until_us,
         };
-        let content = Content::Value(Row::Annotation(Stored { needed_by, text }));
+        let content = Content::Value(Row::Annotation(AnnotationRow { needed_by, text }));
         let found = match of.change {
             Some(_) => self.annotation_row(&target, Fetch::Head).await?,
             None => None,
@@ -160,7 +160,7 @@ impl Objects {
                 written.map_err(write_failed)
             }
         };
-        // A denial is a decision too.
+        // A rejection also decides the write.
         let is_decided = matches!(
             written,
             Ok(_) | Err(StoreError::ObjectLocked | StoreError::TooManyAnnotations)
@@ -169,11 +169,11 @@ impl Objects {
         Ok((info, written?))
     }
 
-    /// Opens the text of an annotation.
+    /// Opens an annotation for reading.
     #[boxed]
     pub(crate) async fn open_annotation<'a>(
         &'a self,
-        at: Addressed<'a>,
+        at: ObjectRef<'a>,
         name: &AnnotationName,
     ) -> Result<OpenObject, StoreError> {
         self.coordinator.note_operation();
@@ -190,11 +190,11 @@ impl Objects {
         self.open_row(&row.key, text, Vec::new(), rows).stored_at(|| row)
     }
 
-    /// Annotations of a version.
+    /// One page of the annotations of a version.
     #[boxed]
     pub(crate) async fn annotations_page<'a>(
         &'a self,
-        at: Addressed<'a>,
+        at: ObjectRef<'a>,
         scan: &AnnotationScan,
     ) -> Result<AnnotationPage, StoreError> {
         let rows = &AnnotationRows::of(at, &self.locate(at, Fetch::Head).await?);
@@ -235,7 +235,7 @@ impl Objects {
     ) -> Result<RowPage, StoreError> {
         let key = |name: &str| Address::annotation(annotations, name).key;
         let prefix = key(&scan.prefix);
-        let to = successor(&prefix).expect("a table's letter is below 0xff");
+        let to = successor(&prefix).expect("table tags are below 0xff");
         let after = scan.after.as_ref().map(|after| [&key(after)[..], &[0]].concat());
         let mut from = after.map_or(prefix.clone(), |after| after.max(prefix));
         let mut rows = Vec::new();
@@ -248,7 +248,7 @@ impl Objects {
                 limit: (scan.limit + 1).min(self.coordinator.limits.scan_max_rows),
                 gate: None,
             };
-            let listed = self.coordinator.list(&span, Counted::All).await;
+            let listed = self.coordinator.list(&span, ReplyFilter::All).await;
             let page = listed.map_err(read_failed)?.page;
             for (key, row) in page.rows {
                 let name = key.strip_prefix(&annotations.key[..]);
@@ -272,13 +272,13 @@ impl Objects {
     #[boxed]
     pub(crate) async fn remove_annotation<'a>(
         &'a self,
-        at: Addressed<'a>,
+        at: ObjectRef<'a>,
         name: &AnnotationName,
         condition: &WriteCondition,
         bypass: Bypass,
     ) -> Result<(), StoreError> {
         self.coordinator.note_operation();
-        let (Addressed { bucket, key, .. }, located) = (at, self.locate(at, Fetch::Head).await?);
+        let (ObjectRef { bucket, key, .. }, located) = (at, self.locate(at, Fetch::Head).await?);
         let object = &located.object;
         condition.holds(Some(&self.envelopes.etags.decrypt(&object.etag)))?;
         let change = AnnotationChange::new(at, &located, name, stored_bypass(bypass));
@@ -287,22 +287,22 @@ impl Objects {
             return Ok(());
         }
         let (op, id) = (self.coordinator.fresh_op(), located.version.map(|(id, _)| id));
-        let noted = self
+        let event = self
             .notifier
             .record_change(bucket, (key, id), op, Some(object), ChangeCause::DeleteAnnotation)
             .await?;
         let tombstone = Content::Tombstone;
         let removed = self.change_annotation(&change, found, &tombstone, u64::MAX).await;
         match &removed {
-            Ok(Some(stamp)) => noted.made(*stamp),
-            Ok(None) | Err(StoreError::ObjectLocked) => noted.not_made(),
+            Ok(Some(stamp)) => event.made(*stamp),
+            Ok(None) | Err(StoreError::ObjectLocked) => event.not_made(),
             Err(_) => {}
         }
         removed.map(drop)
     }
 
-    /// Gives a new object the annotations of its source, and extends the deadline of its `owner` for them. Returns whether
-    /// there were any.
+    /// Gives a new object the annotations of its source, and extends the deadline of its `owner` for them. Returns
+    /// whether there were any.
     #[boxed]
     pub(super) async fn copy_annotations<'a>(
         &'a self,
@@ -335,7 +335,7 @@ impl Objects {
             let annotated = &annotated;
             async move {
                 let Some(text) = self.sealed_text(&copy.source, &name, Fetch::Full).await? else {
-                    // It was removed meanwhile.
+                    // The annotation has been deleted since it was listed.
                     return Ok(());
                 };
                 let text = self.open_text(copy.source.clone(), &name, text);

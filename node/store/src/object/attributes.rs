@@ -1,4 +1,4 @@
-//! What a client says about an object, as the headers that a row keeps.
+//! Converts between the metadata and checksums of an object and the header map that its row stores.
 
 use std::collections::BTreeMap;
 
@@ -13,10 +13,10 @@ const CHECKSUM_PREFIX: &str = "x-amz-checksum-";
 const CHECKSUM_TYPE: &str = "x-amz-checksum-type";
 const CHECKSUM_ALGORITHM: &str = "x-amz-checksum-algorithm";
 pub(crate) const STORAGE_CLASS: &str = "x-amz-storage-class";
-/// Headers that describe a row, and that neither clients nor copies may get.
+/// Internal headers of a row, which must not be returned to clients or inherited by copies.
 const INTERNAL: [&str; 2] = [Object::BODY_OWNER, Upload::VERSIONED];
 
-/// Metadata as headers.
+/// Converts metadata to stored headers.
 pub fn to_headers(metadata: &Metadata) -> Headers {
     let named = NAMED
         .iter()
@@ -30,7 +30,7 @@ pub fn to_headers(metadata: &Metadata) -> Headers {
     named.chain(user).chain(beside).collect()
 }
 
-/// Headers as metadata.
+/// Converts stored headers to metadata, without checksums and internal headers.
 pub fn to_metadata(headers: &Headers) -> Metadata {
     let mut metadata = Metadata::default();
     for (name, value) in headers {
@@ -67,7 +67,7 @@ const NAMED: [(&str, Get, GetMut); 8] = [
     (STORAGE_CLASS, |m| &m.storage_class, |m| &mut m.storage_class),
 ];
 
-/// The storage class in headers.
+/// The storage class in the headers, if any.
 pub(crate) fn storage_class(headers: &Headers) -> Option<String> {
     headers.get(STORAGE_CLASS).cloned()
 }
@@ -83,7 +83,7 @@ pub fn put_checksum(headers: &mut Headers, checksum: Option<ObjectChecksum>) {
     }
 }
 
-/// The checksum in headers.
+/// The object's checksum in the headers, if any.
 pub fn checksum(headers: &Headers) -> Option<ObjectChecksum> {
     let value = checksums(headers).into_iter().next()?;
     let kind = headers.get(CHECKSUM_TYPE).and_then(|name| ChecksumKind::parse(name));
@@ -93,7 +93,7 @@ pub fn checksum(headers: &Headers) -> Option<ObjectChecksum> {
     })
 }
 
-/// All checksums in headers.
+/// All checksums in the headers.
 pub fn checksums(headers: &Headers) -> Vec<Checksum> {
     let text = |algorithm: &Algorithm| headers.get(algorithm.header());
     Algorithm::ALL
@@ -102,7 +102,7 @@ pub fn checksums(headers: &Headers) -> Vec<Checksum> {
         .collect()
 }
 
-/// Checksums as headers.
+/// Converts checksums to stored headers.
 pub fn from_checksums(checksums: &[Checksum]) -> Headers {
     checksums
         .iter()
@@ -110,21 +110,21 @@ pub fn from_checksums(checksums: &[Checksum]) -> Headers {
         .collect()
 }
 
-/// Adds what an upload agreed on.
-pub fn put_agreement(headers: &mut Headers, agreed: Option<(Algorithm, ChecksumKind)>) {
-    if let Some((algorithm, kind)) = agreed {
+/// Records the checksum algorithm and type that were chosen when a multipart upload was created.
+pub fn put_upload_checksum(headers: &mut Headers, chosen: Option<(Algorithm, ChecksumKind)>) {
+    if let Some((algorithm, kind)) = chosen {
         headers.insert(CHECKSUM_ALGORITHM.to_owned(), algorithm.name().to_owned());
         headers.insert(CHECKSUM_TYPE.to_owned(), kind.name().to_owned());
     }
 }
 
-/// What an upload agreed on.
-pub fn agreement(headers: &Headers) -> Option<(Algorithm, ChecksumKind)> {
+/// The checksum algorithm and type that were chosen when a multipart upload was created.
+pub fn upload_checksum(headers: &Headers) -> Option<(Algorithm, ChecksumKind)> {
     let algorithm = Algorithm::parse(headers.get(CHECKSUM_ALGORITHM)?)?;
     Some((algorithm, ChecksumKind::parse(headers.get(CHECKSUM_TYPE)?)?))
 }
 
-/// An object's row as clients see it.
+/// Converts an object's row to its description for clients.
 pub(crate) fn info(object: &Object, parts: Vec<ObjectPart>) -> ObjectInfo {
     ObjectInfo {
         size: object.size,

@@ -1,7 +1,8 @@
 //! Reads the body of an object that is encrypted with AES-GCM.
 //!
-//! Replicas verify only checksums when they serve a range, so an altered chunk can pass them and then fail authentication. The
-//! read then continues from that chunk with data that matches its hash, from whichever replica has it.
+//! Replicas verify only checksums when they serve a range, so an altered chunk can pass them and then fail
+//! authentication. The read then continues from that chunk with data that matches its hash, from whichever replica has
+//! it.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use trellis_s3api::store::ByteStream;
 use trellis_spec::row::Body;
 
 use super::envelope::Envelope;
-use crate::body::blocks_out::{PageReads, read_body, read_parts, verify_inline};
+use crate::body::download::{PageReads, read_body, read_parts, verify_inline};
 
 /// An object whose envelope has been verified.
 pub(super) struct AuthenticatedBody {

@@ -1,4 +1,4 @@
-//! Copying an object: by reference where its blocks are at hand, else by writing its bytes again.
+//! Copies an object: by adding references to its blocks if possible, and otherwise by writing its data again.
 
 use futures_util::future::try_join_all;
 use trellis_cluster::BlockError;
@@ -12,7 +12,7 @@ use trellis_spec::row::{Block, BlockReference, Body, Object};
 
 use super::annotations::CopiedAnnotations;
 use super::envelope::Sealing;
-use super::locate::Addressed;
+use super::locate::ObjectRef;
 use super::{Destination, Objects, OpenObject, Writer, attributes};
 use crate::body::ingest::{Owner, block_failed};
 use crate::common::cause::ChangeCause;
@@ -31,8 +31,9 @@ impl Objects {
     ) -> Result<ObjectInfo, StoreError> {
         let cause = ChangeCause::Copy;
         let writer = Writer { origin, cause };
-        let kept = source.info.checksum;
-        let keeps_checksum = copy.checksum.is_none() || copy.checksum == kept.map(|sum| sum.value.algorithm());
+        let source_checksum = source.info.checksum;
+        let keeps_checksum =
+            copy.checksum.is_none() || copy.checksum == source_checksum.map(|sum| sum.value.algorithm());
         let mut owner = self.owner_of_new(bucket, key, Some(0)).await?;
         owner.until_us = deadline_for(&self.coordinator, &owner.row, Some(0)).await?;
         // The deadline of a copy that writes the bytes again.
@@ -67,14 +68,15 @@ impl Objects {
                 };
                 let sealing = source.key.as_ref().zip(source.stream);
                 let sealing = sealing.and_then(|(key, stream)| Sealing::new(key, stream));
-                let row = Addressed::current(bucket, key).envelope_row();
-                self.envelopes.finish_object(&row, &mut object, kept, &[], sealing);
+                let row = ObjectRef::current(bucket, key).envelope_row();
+                self.envelopes
+                    .finish_object(&row, &mut object, source_checksum, &[], sealing);
                 let destination = Destination::new(owner, has_annotations);
                 let mut info = self
                     .write_object(writer, bucket, key, object, &copy.condition, &destination)
                     .await?;
-                // The row may hold it encrypted.
-                info.checksum = info.checksum.or(kept);
+                // The row may hold the checksum only in encrypted form.
+                info.checksum = info.checksum.or(source_checksum);
                 Ok(info)
             }
             None => {
@@ -96,8 +98,8 @@ impl Objects {
         }
     }
 
-    /// The same body for another owner, if that costs no more than references. Pages and parts belong to their version
-    /// alone, so that bodies with a manifest are written again.
+    /// Shares a body with another owner by adding references. Returns `None` if the data must be written again, which
+    /// is always the case for a body with a manifest, because pages and parts belong to a single version.
     async fn reuse(&self, owner: &Owner, body: &Body) -> Result<Option<Body>, StoreError> {
         match body {
             Body::Inline(_) => Ok(Some(body.clone())),

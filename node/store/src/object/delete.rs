@@ -15,31 +15,31 @@ use trellis_spec::version::lock::Bypass;
 use trellis_spec::version::{Version, VersionId};
 
 use super::Objects;
-use crate::commit::version::{Added, VersionCommit};
-use crate::commit::{Commit, CommitMode, Committed};
+use crate::commit::version::{AddResult, VersionCommit};
+use crate::commit::{Commit, CommitMode, CommitResult};
 use crate::common::cause::ChangeCause;
 use crate::common::ids::conditional_op;
 use crate::common::support::CoordinatorExt;
 use crate::versions::convert::{client_id, is_delete_marker, stored_bypass, stored_id};
 use crate::versions::rejection;
 
-/// How often the deletion of a version is tried while concurrent changes leave its outcome unknown.
-const DELETE_TRIES: usize = 3;
+/// The maximum number of attempts to delete a version while concurrent changes leave the outcome unknown.
+const DELETE_ATTEMPTS: usize = 3;
 
 /// A request to delete one version permanently.
 pub struct VersionDeletion {
     pub id: VersionId,
     pub bypass: Bypass,
     pub condition: Option<ObjectChange>,
-    pub cause: ChangeCause,
+    pub(crate) cause: ChangeCause,
 }
 
 /// The decision on a [`VersionDeletion`].
-pub enum Removed {
-    /// The version does not exist any more. This is what the request removed, if anything.
+pub enum DeleteResult {
+    /// The version no longer exists. Contains the version if this request removed it.
     Version(Option<Version<Object>>),
     /// The condition failed on this version.
-    Refused(Option<Version<Object>>),
+    Rejected(Option<Version<Object>>),
 }
 
 impl Objects {
@@ -75,8 +75,8 @@ impl Objects {
                     cause: ChangeCause::Delete,
                 };
                 match self.delete_version(bucket, key, deletion).await? {
-                    Removed::Version(removed) => (request.version, removed.as_ref().is_some_and(is_delete_marker)),
-                    Removed::Refused(version) => {
+                    DeleteResult::Version(removed) => (request.version, removed.as_ref().is_some_and(is_delete_marker)),
+                    DeleteResult::Rejected(version) => {
                         let object = version.as_ref().and_then(|version| version.body.object());
                         condition.holds(object.map(|object| self.envelopes.etags.decrypt(&object.etag)).as_ref())?;
                         return Err(StoreError::PreconditionFailed);
@@ -90,7 +90,8 @@ impl Objects {
         })
     }
 
-    /// Writes a tombstone, even if there is no object. Returns true, without deleting, if the bucket turns out to have versioning.
+    /// Writes a tombstone, even if there is no object. Returns true, without deleting, if the bucket turns out to have
+    /// versioning.
     async fn delete_unversioned(
         &self,
         bucket: &BucketInfo,
@@ -110,9 +111,9 @@ impl Objects {
             },
         };
         match self.committer.commit(commit).await?.finish()? {
-            Committed::Done(_) => Ok(false),
-            Committed::Refused(current) => Ok(condition.holds(current.as_ref()).map(|()| false)?),
-            Committed::Versioned => Ok(true),
+            CommitResult::Done(_) => Ok(false),
+            CommitResult::Rejected(current) => Ok(condition.holds(current.as_ref()).map(|()| false)?),
+            CommitResult::Versioned => Ok(true),
         }
     }
 
@@ -135,8 +136,8 @@ impl Objects {
             until_us: u64::MAX,
         };
         match self.committer.add_version(commit).await? {
-            Added::Version(id) => Ok(id),
-            Added::Refused(current) => {
+            AddResult::Version(id) => Ok(id),
+            AddResult::Rejected(current) => {
                 condition.holds(current.as_ref())?;
                 Err(StoreError::PreconditionFailed)
             }
@@ -165,7 +166,7 @@ impl Objects {
         bucket: &BucketInfo,
         key: &ObjectKey,
         deletion: VersionDeletion,
-    ) -> Result<Removed, StoreError> {
+    ) -> Result<DeleteResult, StoreError> {
         if deletion.cause.is_from_client() {
             self.coordinator.note_operation();
         }
@@ -179,35 +180,35 @@ impl Objects {
             .notifier
             .record_version(bucket, key, id, op, None, deletion.cause)
             .await?;
-        let mut tries = 0;
+        let mut attempts = 0;
         let (outcome, stamp) = loop {
-            tries += 1;
+            attempts += 1;
             match self
                 .versions
                 .run_with(bucket, key, command.clone(), KeyOptions::default)
                 .await
             {
                 // A retry could delete a newer null version.
-                Err(StoreError::OutcomeUnknown) if tries < DELETE_TRIES && id != VersionId::Null => {}
-                Err(error @ StoreError::Unavailable(_)) if tries == 1 && is_plain_request => {
+                Err(StoreError::OutcomeUnknown) if attempts < DELETE_ATTEMPTS && id != VersionId::Null => {}
+                Err(error @ StoreError::Unavailable(_)) if attempts == 1 && is_plain_request => {
                     if !Box::pin(self.versions.discard(bucket, key, id, Requester::Client)).await? {
                         return Err(error);
                     }
                 }
-                Err(_) if tries > 1 => return Err(StoreError::OutcomeUnknown),
+                Err(_) if attempts > 1 => return Err(StoreError::OutcomeUnknown),
                 result => break result?,
             }
         };
-        if matches!(&outcome, KeyOutcome::Deleted(removed) if removed.is_some() || tries > 1) {
+        if matches!(&outcome, KeyOutcome::Deleted(removed) if removed.is_some() || attempts > 1) {
             event.made(stamp);
         } else {
             event.not_made();
         }
         if let KeyOutcome::Deleted(removed) = outcome {
             self.versions.reconcile_later(bucket, key).await;
-            Ok(Removed::Version(removed))
+            Ok(DeleteResult::Version(removed))
         } else if let KeyOutcome::PreconditionFailed(version) = outcome {
-            Ok(Removed::Refused(version))
+            Ok(DeleteResult::Rejected(version))
         } else {
             Err(rejection(&outcome))
         }

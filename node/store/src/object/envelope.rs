@@ -1,18 +1,18 @@
 //! Authenticates the row of an object that is encrypted with AES-GCM, and encrypts its checksums and ETag.
 //!
-//! The *envelope* is a header that holds the ID of the object's stream, sealed with the object's key. It is bound to the row's
-//! key, the size, the ETag and the list of parts. Without the object's key, it is impossible to truncate the object, to reorder
-//! or replace its parts, or to move it to another name.
+//! The *envelope* is a header that holds the ID of the object's stream, sealed with the object's key. It is bound to
+//! the row's key, the size, the ETag and the list of parts. Without the object's key, it is impossible to truncate the
+//! object, to reorder or replace its parts, or to move it to another name.
 //!
-//! A client may complete an SSE-C upload without sending its key. The envelope of such an object, and that of every part, is
-//! sealed with a key that is derived from the cluster secret instead.
+//! A client may complete an SSE-C upload without sending its key. The envelope of such an object, and that of every
+//! part, is sealed with a key that is derived from the cluster secret instead.
 
 use std::ops::Range;
 use std::sync::Arc;
 
 use trellis_s3api::checksum::{Algorithm, ObjectChecksum};
 use trellis_s3api::encryption::{
-    AttributeKey, BodyKey, CustomerKey, EtagKey, Locked, Seal, StreamId, StreamRange, is_authenticated,
+    AttributeKey, BodyKey, CustomerKey, EtagKey, Seal, StreamId, StreamRange, UnsealError, is_authenticated,
 };
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::{Etag, ObjectInfo, ObjectPart};
@@ -20,8 +20,8 @@ use trellis_spec::register::OpId;
 use trellis_spec::row::{Address, Object, Part, PartRef, RowKey, UploadId};
 
 use super::attributes::{self, Headers};
-use crate::body::blocks_out::cut;
-use crate::encryption::secrets::EncryptionKeys;
+use crate::body::download::overlapping;
+use crate::encryption::keyring::EncryptionKeys;
 
 const ENVELOPE: &str = "x-trellis-envelope";
 
@@ -33,13 +33,13 @@ pub(crate) struct Sealing {
 
 impl Sealing {
     /// Returns `None` for a scheme without envelopes.
-    pub fn new(key: &BodyKey, stream: StreamId) -> Option<Sealing> {
+    pub(crate) fn new(key: &BodyKey, stream: StreamId) -> Option<Sealing> {
         let key = key.attribute_key()?;
         Some(Sealing { key, stream })
     }
 }
 
-/// What is needed to verify the envelope of a stored object.
+/// The data needed to verify the envelope of a stored object.
 pub(super) struct Envelope {
     /// The data that the envelope must be bound to.
     context: Vec<u8>,
@@ -70,7 +70,7 @@ impl Envelope {
         Ok(stream)
     }
 
-    /// Whether the object was uploaded in parts.
+    /// Whether the object was created by a multipart upload.
     pub(super) fn has_parts(&self) -> bool {
         !self.parts.is_empty()
     }
@@ -82,12 +82,12 @@ impl Envelope {
             (part.clone(), StreamRange { id, size, range })
         };
         let sized = self.parts.iter().map(|part| (part.size, part));
-        cut(sized, range).map(share).collect()
+        overlapping(sized, range).map(share).collect()
     }
 }
 
-/// The stream of one write of a part. It includes the part number, so that not even the holder of the cluster secret can
-/// renumber the parts of an SSE-C object.
+/// The stream of one write of a part. It includes the part number, so that not even the holder of the cluster secret
+/// can renumber the parts of an SSE-C object.
 pub(crate) fn part_stream(op: OpId, number: u16) -> StreamId {
     let mut id = op.0;
     id[..2].copy_from_slice(&number.to_be_bytes());
@@ -160,7 +160,7 @@ impl Envelopes {
     }
 
     /// An object as clients see it, without the checksums that are stored encrypted.
-    pub fn describe(&self, object: &Object, parts: &[PartRef]) -> ObjectInfo {
+    pub(crate) fn describe(&self, object: &Object, parts: &[PartRef]) -> ObjectInfo {
         let part = |part: &PartRef| ObjectPart {
             number: part.number,
             size: part.size,
@@ -174,7 +174,8 @@ impl Envelopes {
         info
     }
 
-    /// The same, verified and with all checksums if the object's key can be unwrapped.
+    /// Like [`Self::describe`], but also verifies the envelope and decrypts the checksums if the object's key can be
+    /// unwrapped.
     pub(crate) async fn describe_with_key(
         &self,
         row: &RowKey,
@@ -191,7 +192,8 @@ impl Envelopes {
         Ok(info)
     }
 
-    /// The key of an object or upload. Returns `None` if the key that wraps it was deleted, or is not the request's customer key.
+    /// The key of an object or upload. Returns `None` if the key that wraps it was deleted, or is not the request's
+    /// customer key.
     pub(crate) async fn available_key(
         &self,
         headers: &Headers,
@@ -202,15 +204,20 @@ impl Envelopes {
         };
         match seal.open(&*self.encryption_keys, customer).await {
             Ok(key) => Ok(Some(key)),
-            Err(Locked::Store(error)) => Err(error),
+            Err(UnsealError::Store(error)) => Err(error),
             // `Broken` is also the result after a key was deleted and another one was created under its name.
             Err(
-                Locked::NeedsKey | Locked::OtherKey | Locked::NotApplicable | Locked::NoSuchKey(_) | Locked::Broken,
+                UnsealError::NeedsKey
+                | UnsealError::OtherKey
+                | UnsealError::NotApplicable
+                | UnsealError::NoSuchKey(_)
+                | UnsealError::Broken,
             ) => Ok(None),
         }
     }
 
-    /// A sealed checksum keeps its header name, so that listings still show the algorithm. It is too long to parse as a checksum.
+    /// A sealed checksum keeps its header name, so that listings still show the algorithm. It is too long to parse as a
+    /// checksum.
     fn seal_checksums(&self, key: &AttributeKey, stream: &StreamId, headers: &mut Headers) {
         for name in Algorithm::ALL.map(Algorithm::header) {
             if let Some(value) = headers.get_mut(name) {
@@ -230,7 +237,7 @@ impl Envelopes {
     }
 }
 
-/// The same headers with their checksums decrypted.
+/// A copy of the headers with their checksums decrypted.
 pub(crate) fn open_checksums(key: &AttributeKey, stream: &StreamId, headers: &Headers) -> Result<Headers, StoreError> {
     let mut opened = headers.clone();
     for name in Algorithm::ALL.map(Algorithm::header) {

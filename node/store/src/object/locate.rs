@@ -19,21 +19,21 @@ use crate::versions::convert::{delete_marker, describe_version, stored_id};
 
 /// The version that a request addresses.
 #[derive(Clone, Copy)]
-pub struct Addressed<'a> {
+pub struct ObjectRef<'a> {
     pub bucket: &'a BucketInfo,
     pub key: &'a ObjectKey,
     /// `None` addresses the current version.
     pub id: Option<VersionId>,
 }
 
-impl<'a> Addressed<'a> {
+impl<'a> ObjectRef<'a> {
     pub fn current(bucket: &'a BucketInfo, key: &'a ObjectKey) -> Self {
-        Addressed { bucket, key, id: None }
+        ObjectRef { bucket, key, id: None }
     }
 
     pub fn version(bucket: &'a BucketInfo, object: ObjectVersion<'a>) -> Result<Self, StoreError> {
         let (key, id) = (object.key, Some(stored_id(object.version)?));
-        Ok(Addressed { bucket, key, id })
+        Ok(ObjectRef { bucket, key, id })
     }
 
     /// The error if the version does not exist.
@@ -57,22 +57,22 @@ impl<'a> Addressed<'a> {
 }
 
 /// A version that was read.
-pub(crate) struct Located {
+pub(crate) struct FoundVersion {
     pub object: Object,
     /// Its ID and lock; `None` in a bucket that has never had versioning.
     pub version: Option<(VersionId, Lock)>,
     revision: u32,
 }
 
-impl Located {
+impl FoundVersion {
     /// The result of a read in a bucket without versioning.
-    pub(super) fn of_object(at: Addressed<'_>, object: Option<Object>) -> Result<Located, StoreError> {
-        object.map(Located::unversioned).ok_or_else(|| at.missing())
+    pub(super) fn of_object(at: ObjectRef<'_>, object: Option<Object>) -> Result<FoundVersion, StoreError> {
+        object.map(FoundVersion::unversioned).ok_or_else(|| at.missing())
     }
 
-    pub(super) fn unversioned(object: Object) -> Located {
+    pub(super) fn unversioned(object: Object) -> FoundVersion {
         let (version, revision) = (None, 0);
-        Located {
+        FoundVersion {
             object,
             version,
             revision,
@@ -80,11 +80,11 @@ impl Located {
     }
 
     /// The result of a read in a versioned bucket. A delete marker is an error.
-    pub(super) fn of_version(at: Addressed<'_>, found: Option<Version<Object>>) -> Result<Located, StoreError> {
+    pub(super) fn of_version(at: ObjectRef<'_>, found: Option<Version<Object>>) -> Result<FoundVersion, StoreError> {
         let found = found.ok_or_else(|| at.missing())?;
         let (version, revision) = (Some((found.id, found.lock)), found.revision);
         match found.body {
-            Body::Object(object) => Ok(Located {
+            Body::Object(object) => Ok(FoundVersion {
                 object,
                 version,
                 revision,
@@ -100,7 +100,7 @@ impl Located {
     }
 
     /// The row that stores the version.
-    pub(super) fn row(&self, at: Addressed<'_>) -> Address {
+    pub(super) fn row(&self, at: ObjectRef<'_>) -> Address {
         at.row(self.version)
     }
 }
@@ -115,17 +115,18 @@ pub(crate) fn with_version(mut info: ObjectInfo, version: Option<(VersionId, Loc
 
 impl Objects {
     /// Reads an object version, in a bucket that existed when it was read. A delete marker is an error.
-    pub(crate) async fn locate(&self, at: Addressed<'_>, fetch: Fetch) -> Result<Located, StoreError> {
+    pub(crate) async fn locate(&self, at: ObjectRef<'_>, fetch: Fetch) -> Result<FoundVersion, StoreError> {
         self.locate_chosen(at, fetch, &mut None).await
     }
 
-    /// The same. `chosen` receives the row and the ballot on which a quorum agreed, also if they show that the object is missing.
+    /// Like [`Self::locate`]. `chosen` receives the row and the ballot on which a quorum agreed, even if they show that
+    /// the object is missing.
     pub(super) async fn locate_chosen(
         &self,
-        at: Addressed<'_>,
+        at: ObjectRef<'_>,
         fetch: Fetch,
         chosen: &mut Option<(Address, Stamp)>,
-    ) -> Result<Located, StoreError> {
+    ) -> Result<FoundVersion, StoreError> {
         if self.buckets.versioning(at.bucket).await?.is_none()
             && let Some(located) = self.locate_unversioned(at, fetch, chosen).await?
         {
@@ -134,16 +135,16 @@ impl Objects {
         // Boxed, so that reads in other buckets do not carry its state.
         let (found, row) = Box::pin(self.versions.find_chosen(at.bucket, at.key, at.id, fetch)).await?;
         *chosen = row.map(|(row, ballot)| (BucketIndex::of(at.bucket).versioned(at.key).row(row), ballot));
-        Located::of_version(at, found)
+        FoundVersion::of_version(at, found)
     }
 
     /// Returns `None` if the bucket turns out to have versioning.
     async fn locate_unversioned(
         &self,
-        at: Addressed<'_>,
+        at: ObjectRef<'_>,
         fetch: Fetch,
         chosen: &mut Option<(Address, Stamp)>,
-    ) -> Result<Option<Located>, StoreError> {
+    ) -> Result<Option<FoundVersion>, StoreError> {
         let target = BucketIndex::of(at.bucket).object(at.key);
         let failed = |error| match self.coordinator.is_corrupt_here(&target) {
             true => StoreError::Unavailable(
@@ -158,6 +159,6 @@ impl Objects {
         }
         let is_null = at.id.is_none_or(|id| id == VersionId::Null);
         *chosen = found.accepted.as_ref().map(|row| (target.address, row.ballot));
-        Located::of_object(at, found.accepted.and_then(live_object).filter(|_| is_null)).map(Some)
+        FoundVersion::of_object(at, found.accepted.and_then(live_object).filter(|_| is_null)).map(Some)
     }
 }

@@ -1,14 +1,16 @@
-//! Objects: put, get and head.
+//! Objects: writing, reading, copying and deleting them, and changing their headers, locks and annotations.
+//!
+//! A write stores the body first and the row last, so readers see either the old object or the complete new one.
 
 mod amend;
 mod annotation_rows;
 pub(crate) mod annotations;
 pub mod attributes;
 mod authenticated;
-pub(crate) mod beside;
 pub(crate) mod copy;
 pub(crate) mod delete;
 pub(crate) mod envelope;
+pub(crate) mod headers;
 pub(crate) mod locate;
 mod modes;
 pub mod restore;
@@ -18,7 +20,7 @@ use std::sync::Arc;
 
 use futures_util::future::try_join_all;
 use futures_util::stream;
-use trellis_cluster::{Coordinator, LogUse, Target, Turns, object_row};
+use trellis_cluster::{Coordinator, KeyLocks, LogUse, Target, object_row};
 use trellis_env::boxed;
 use trellis_s3api::body::Body as Incoming;
 use trellis_s3api::bucket::BucketInfo;
@@ -34,26 +36,27 @@ use trellis_spec::row::{Address, Body, Manifest, Object, PartRef, Row, RowKey, V
 use trellis_spec::version;
 use trellis_spec::version::lock::Lock;
 
-use crate::body::blocks_out::{PageReads, load_page, read_body};
-use crate::body::ingest::{Ingested, Owner, ingest};
+use crate::body::download::{PageReads, load_page, read_body};
+use crate::body::ingest::{Owner, StoredBody, ingest};
 use crate::buckets::Buckets;
 use crate::buckets::quota::Quotas;
-use crate::commit::version::{Added, VersionCommit};
-use crate::commit::{Commit, CommitMode, Committed, Committer};
+use crate::commit::version::{AddResult, VersionCommit};
+use crate::commit::{Commit, CommitMode, CommitResult, Committer};
 use crate::common::cause::ChangeCause;
 use crate::common::ids::conditional_op;
 use crate::common::index::BucketIndex;
 use crate::common::support::{CoordinatorExt, deadline_for};
-use crate::encryption::secrets::EncryptionKeys;
+use crate::encryption::keyring::EncryptionKeys;
 use crate::events::Notifier;
 use crate::versions::Versions;
 use annotation_rows::AnnotationRows;
 use authenticated::AuthenticatedBody;
 use envelope::{Envelope, Envelopes, Sealing};
-use locate::{Addressed, Located, with_version};
+use locate::{FoundVersion, ObjectRef, with_version};
 
-/// To send so much takes a client longer than a look at the row.
-const WORTH_A_LOOK_BYTES: u64 = 4 << 20;
+/// Conditional PUTs of at least this size, or of unknown size, check their precondition before reading the body: one
+/// quorum read is cheaper than a wasted upload.
+const EARLY_CHECK_MIN_BYTES: u64 = 4 << 20;
 
 /// One version of an object, opened for reading.
 pub struct OpenObject {
@@ -112,10 +115,10 @@ impl OpenObject {
 #[derive(Clone, Copy)]
 pub struct Writer<'a> {
     pub origin: &'a Origin,
-    pub cause: ChangeCause,
+    pub(crate) cause: ChangeCause,
 }
 
-/// What has been stored for a new object, or will be, before its row is written.
+/// The data that belongs to a new object and is stored before its row is written.
 struct Destination {
     owner: Owner,
     has_annotations: bool,
@@ -150,11 +153,11 @@ pub struct Objects {
     pub(crate) notifier: Arc<Notifier>,
     pub versions: Arc<Versions>,
     /// Serialises this node's changes of each annotation, which would otherwise invalidate each other's ballots.
-    pub(crate) annotation_turns: Turns,
+    pub(crate) annotation_locks: KeyLocks,
 }
 
 impl Objects {
-    /// The row for a body that was just stored in one piece. `row` is the key under which it will be written.
+    /// Builds the row for the body of a single request. `row` is the key under which it will be written.
     fn new_object(
         &self,
         row: &RowKey,
@@ -190,7 +193,7 @@ impl Objects {
         }
     }
 
-    /// The owner of the blocks of an object that is about to be written, and has so many bytes.
+    /// The owner for the blocks of a new object. `size` determines the deadline of their references.
     pub(crate) async fn owner_of_new(
         &self,
         bucket: &BucketInfo,
@@ -217,7 +220,7 @@ impl Objects {
         body: Incoming,
     ) -> Result<ObjectInfo, StoreError> {
         self.quotas
-            .refuse_over_quota(bucket, key, body.announced_size())
+            .reject_over_quota(bucket, key, body.announced_size())
             .await?;
         let (size, limits) = (body.announced_size(), &self.coordinator.limits);
         let mut owner = self.owner_of_new(bucket, key, size).await?;
@@ -229,7 +232,7 @@ impl Objects {
             .await
     }
 
-    /// Stores the body, then writes the row: the old object is there until the new one is.
+    /// Stores the body, and then writes the row. The old object stays visible until then.
     async fn put(
         &self,
         writer: Writer<'_>,
@@ -240,27 +243,28 @@ impl Objects {
         destination: Destination,
     ) -> Result<ObjectInfo, StoreError> {
         let owner = &destination.owner;
-        let is_quick = |bytes| bytes < WORTH_A_LOOK_BYTES;
-        if !put.condition.is_none() && !body.announced_size().is_some_and(is_quick) {
-            self.refuse_early(writer.origin, bucket, key, &put.condition).await?;
+        let is_small = |bytes| bytes < EARLY_CHECK_MIN_BYTES;
+        if !put.condition.is_none() && !body.announced_size().is_some_and(is_small) {
+            self.check_condition_early(writer.origin, bucket, key, &put.condition)
+                .await?;
         }
         self.encryption_keys.admit_encrypted(&put.metadata).await?;
         let stream = owner.version.0;
         let sealing = body.set_stream(&stream).and_then(|key| Sealing::new(key, stream));
-        let Ingested { body, digests } = ingest(&self.coordinator, owner, body).await?;
-        let row = Addressed::current(bucket, key).envelope_row();
+        let StoredBody { body, digests } = ingest(&self.coordinator, owner, body).await?;
+        let row = ObjectRef::current(bucket, key).envelope_row();
         let object = self.new_object(&row, owner.version, &put.metadata, (body, &digests), sealing);
         let mut info = self
             .write_object(writer, bucket, key, object, &put.condition, &destination)
             .await?;
-        // The row may hold it encrypted.
+        // The row may hold the checksum only in encrypted form.
         info.checksum = info.checksum.or(digests.object_checksum());
         Ok(info)
     }
 
-    /// Refuses a write whose condition does not hold now, so that nobody sends a long body for nothing. Whether it holds when the
-    /// body is there, the write itself finds out.
-    async fn refuse_early(
+    /// Rejects a write whose condition already fails, so that the client does not send a large body in vain. The commit
+    /// evaluates the condition again.
+    async fn check_condition_early(
         &self,
         origin: &Origin,
         bucket: &BucketInfo,
@@ -268,7 +272,7 @@ impl Objects {
         condition: &WriteCondition,
     ) -> Result<(), StoreError> {
         if self.buckets.versioning(bucket).await?.is_some() {
-            return Box::pin(self.refuse_version_early(origin, bucket, key, condition)).await;
+            return Box::pin(self.check_version_early(origin, bucket, key, condition)).await;
         }
         let found = self
             .coordinator
@@ -280,26 +284,26 @@ impl Objects {
         let current = found
             .accepted
             .and_then(|accepted| Some((accepted.op, live_object(accepted)?)));
-        let is_repeat = current.as_ref().is_some_and(|(op, object)| {
+        let is_retry = current.as_ref().is_some_and(|(op, object)| {
             *op == conditional_op(&self.coordinator, origin, bucket, key, condition, &object.etag)
         });
-        if is_repeat {
-            // What stands there is from an earlier attempt, which the client did not hear of.
+        if is_retry {
+            // The current object is from an earlier attempt, whose response the client did not receive.
             return Ok(());
         }
         let etag = current.map(|(_, object)| self.envelopes.etags.decrypt(&object.etag));
         Ok(condition.holds(etag.as_ref())?)
     }
 
-    /// The same in a versioned bucket.
-    async fn refuse_version_early(
+    /// Like [`Self::check_condition_early`], in a versioned bucket.
+    async fn check_version_early(
         &self,
         origin: &Origin,
         bucket: &BucketInfo,
         key: &ObjectKey,
         condition: &WriteCondition,
     ) -> Result<(), StoreError> {
-        let current = match self.locate(Addressed::current(bucket, key), Fetch::Head).await {
+        let current = match self.locate(ObjectRef::current(bucket, key), Fetch::Head).await {
             Ok(current) => current.object,
             Err(StoreError::NoSuchKey | StoreError::DeleteMarker { .. }) => return Ok(condition.holds(None)?),
             Err(_) => return Ok(()),
@@ -332,16 +336,17 @@ impl Objects {
         } else {
             conditional_op(&self.coordinator, origin, bucket, key, condition, &object.etag)
         };
-        let refused = |current: Option<Etag>| match condition.holds(current.as_ref()) {
+        let condition_error = |current: Option<Etag>| match condition.holds(current.as_ref()) {
             Err(unmet) => unmet.into(),
-            // The condition holds of what is there now: it failed on something in between.
+            // The condition holds for the current object, so it failed on an intermediate one.
             Ok(()) => StoreError::PreconditionFailed,
         };
         let (info, owner) = (self.envelopes.describe(&object, &[]), &destination.owner);
         let is_referenced = destination.is_referenced(&object);
 
         if owner.row == BucketIndex::of(bucket).object(key).address {
-            // What refers to no block needs no limit: it may be tried again above a row that a wrong clock wrote.
+            // A row without blocks needs no deadline, so it can be retried above a stamp that a skewed clock has
+            // written.
             let until_us = match &object.body {
                 Body::Inline(_) => u64::MAX,
                 Body::Blocks(_) | Body::Paged(_) => owner.until_us,
@@ -355,15 +360,15 @@ impl Objects {
                 mode: CommitMode::Request { condition, until_us },
             };
             match self.committer.commit(commit).await?.finish()? {
-                Committed::Done(None) => return Ok(info),
-                // What stands there may be from an earlier attempt of the same operation, with the same content.
-                Committed::Done(Some(accepted)) => {
+                CommitResult::Done(None) => return Ok(info),
+                // The accepted row may be from an earlier attempt of the same operation, with the same content.
+                CommitResult::Done(Some(accepted)) => {
                     return Ok(live_object(accepted).map_or(info, |object| self.envelopes.describe(&object, &[])));
                 }
-                Committed::Refused(current) => return Err(refused(current)),
+                CommitResult::Rejected(current) => return Err(condition_error(current)),
                 // The references name the object's row as their owner, and would not keep a version alive.
-                Committed::Versioned if is_referenced => return Err(StoreError::OutcomeUnknown),
-                Committed::Versioned => {}
+                CommitResult::Versioned if is_referenced => return Err(StoreError::OutcomeUnknown),
+                CommitResult::Versioned => {}
             }
         }
 
@@ -382,14 +387,14 @@ impl Objects {
             until_us: owner.until_us,
         };
         match self.committer.add_version(commit).await? {
-            Added::Version(id) => Ok(with_version(info, Some((id, Lock::default())))),
-            Added::Refused(current) => Err(refused(current)),
+            AddResult::Version(id) => Ok(with_version(info, Some((id, Lock::default())))),
+            AddResult::Rejected(current) => Err(condition_error(current)),
         }
     }
 
     /// Opens a version.
     #[boxed]
-    pub async fn open<'a>(&'a self, at: Addressed<'a>) -> Result<OpenObject, StoreError> {
+    pub async fn open<'a>(&'a self, at: ObjectRef<'a>) -> Result<OpenObject, StoreError> {
         self.coordinator.note_operation();
         let located = self.locate(at, Fetch::Full).await?;
         self.open_located(at, located, PageReads::Quorum).await
@@ -397,11 +402,11 @@ impl Objects {
 
     async fn open_located(
         &self,
-        at: Addressed<'_>,
-        located: Located,
+        at: ObjectRef<'_>,
+        located: FoundVersion,
         pages: PageReads,
     ) -> Result<OpenObject, StoreError> {
-        let (annotations, Located { object, version, .. }) = (AnnotationRows::of(at, &located), located);
+        let (annotations, FoundVersion { object, version, .. }) = (AnnotationRows::of(at, &located), located);
         let parts = parts_of(&self.coordinator, pages, &object).await?;
         let open = self.open_row(&at.envelope_row(), object, parts, annotations);
         let open = open.stored_at(|| at.row(version));
@@ -409,22 +414,22 @@ impl Objects {
         Ok(OpenObject { info, pages, ..open })
     }
 
-    /// A version without its bytes.
+    /// The metadata of a version.
     #[boxed]
-    pub async fn head<'a>(&'a self, at: Addressed<'a>) -> Result<ObjectInfo, StoreError> {
+    pub async fn head<'a>(&'a self, at: ObjectRef<'a>) -> Result<ObjectInfo, StoreError> {
         self.describe(self.locate(at, Fetch::Head).await?).await
     }
 
-    async fn describe(&self, Located { object, version, .. }: Located) -> Result<ObjectInfo, StoreError> {
+    async fn describe(&self, FoundVersion { object, version, .. }: FoundVersion) -> Result<ObjectInfo, StoreError> {
         let parts = parts_of(&self.coordinator, PageReads::Quorum, &object).await?;
         Ok(with_version(self.envelopes.describe(&object, &parts), version))
     }
 
-    /// The same as `head`, with the checksums that are stored encrypted, if the object's key is available.
+    /// Like [`Self::head`], but also decrypts the encrypted checksums if the object's key is available.
     #[boxed]
     pub(crate) async fn head_with_key<'a>(
         &'a self,
-        at: Addressed<'a>,
+        at: ObjectRef<'a>,
         customer: Option<&CustomerKey>,
     ) -> Result<ObjectInfo, StoreError> {
         let located = self.locate(at, Fetch::Head).await?;
@@ -433,8 +438,8 @@ impl Objects {
 
     async fn describe_with_key(
         &self,
-        at: Addressed<'_>,
-        Located { object, version, .. }: Located,
+        at: ObjectRef<'_>,
+        FoundVersion { object, version, .. }: FoundVersion,
         customer: Option<&CustomerKey>,
         pages: PageReads,
     ) -> Result<ObjectInfo, StoreError> {
@@ -444,7 +449,7 @@ impl Objects {
     }
 }
 
-/// The parts of an object that was uploaded in parts: its entity tag tells.
+/// The parts of a multipart object, which is recognised by the hyphen in its ETag. Empty for any other object.
 pub(crate) async fn parts_of(
     coordinator: &Coordinator,
     reads: PageReads,
@@ -460,7 +465,7 @@ pub(crate) async fn parts_of(
     Ok(pages.into_iter().flat_map(parts_in).collect())
 }
 
-/// The parts that a page of a manifest names.
+/// The parts that a manifest page lists.
 pub(crate) fn parts_in(page: Manifest) -> Vec<PartRef> {
     match page {
         Manifest::Blocks(_) => Vec::new(),

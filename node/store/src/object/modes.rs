@@ -16,16 +16,16 @@ use trellis_spec::register::{Content, Fetch};
 use trellis_spec::row::{Address, Body};
 use trellis_spec::version::RowId;
 
-use super::locate::{Addressed, Located};
+use super::locate::{FoundVersion, ObjectRef};
 use super::{Objects, OpenObject, live_object};
-use crate::body::blocks_out::PageReads;
+use crate::body::download::PageReads;
 use crate::common::index::BucketIndex;
 use crate::common::session::{client_token, row_token};
 
 /// One read, and the settings that apply to it.
 #[derive(Clone, Copy)]
 struct ModalRead<'a> {
-    at: Addressed<'a>,
+    at: ObjectRef<'a>,
     fetch: Fetch,
     guarantee: Guarantee,
     settings: &'a Settings,
@@ -33,7 +33,7 @@ struct ModalRead<'a> {
     target: &'a Target,
 }
 
-/// Whether a quorum can be asked.
+/// Whether a quorum is reachable.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Connectivity {
     Online,
@@ -85,8 +85,9 @@ impl ModalRead<'_> {
         }
     }
 
-    fn observed(self, LocalRow { report, is_legacy }: LocalRow) -> Observed<Located> {
-        // An offline read may return a value that is never chosen, and whose ballot then says nothing about later values.
+    fn observed(self, LocalRow { report, is_legacy }: LocalRow) -> Observed<FoundVersion> {
+        // An offline read may return a value that is never chosen, and whose ballot then implies nothing about later
+        // values.
         let seen = report.accepted.as_ref().filter(|_| report.is_confirmed);
         let token = client_token(&self.reported_row(is_legacy), Token::of::<_, NodeRules>(seen));
         let result = match report.agrees {
@@ -95,9 +96,9 @@ impl ModalRead<'_> {
                     Content::Value(row) => version_of(row),
                     Content::Tombstone => None,
                 });
-                Located::of_version(self.at, version)
+                FoundVersion::of_version(self.at, version)
             }
-            None => Located::of_object(self.at, report.accepted.and_then(live_object)),
+            None => FoundVersion::of_object(self.at, report.accepted.and_then(live_object)),
         };
         Observed {
             result,
@@ -117,7 +118,7 @@ impl Objects {
         guarantee: Guarantee,
     ) -> Observed<OpenObject> {
         self.coordinator.note_operation();
-        let at = Addressed::current(bucket, key);
+        let at = ObjectRef::current(bucket, key);
         let observed = self.observe(at, Fetch::Full, guarantee).await;
         let open = async { self.open_located(at, observed.result?, PageReads::Nearest).await };
         Observed {
@@ -131,7 +132,7 @@ impl Objects {
     #[boxed]
     pub(crate) async fn head_with<'a>(
         &'a self,
-        at: Addressed<'a>,
+        at: ObjectRef<'a>,
         customer: Option<&'a CustomerKey>,
         guarantee: Guarantee,
     ) -> Observed<ObjectInfo> {
@@ -147,7 +148,7 @@ impl Objects {
         }
     }
 
-    async fn observe(&self, at: Addressed<'_>, fetch: Fetch, guarantee: Guarantee) -> Observed<Located> {
+    async fn observe(&self, at: ObjectRef<'_>, fetch: Fetch, guarantee: Guarantee) -> Observed<FoundVersion> {
         let (index, buckets) = (BucketIndex::of(at.bucket), &self.buckets);
         let bucket = async {
             Ok((
@@ -171,7 +172,8 @@ impl Objects {
         if let Some(local) = local.filter(|local| !self.may_have_lost_blocks(read, local)) {
             return local;
         }
-        let is_unreached = |observed: &Observed<Located>| matches!(observed.result, Err(StoreError::Unavailable(_)));
+        let is_unreached =
+            |observed: &Observed<FoundVersion>| matches!(observed.result, Err(StoreError::Unavailable(_)));
         let (quorum, offline) = (self.read_quorum(read), self.read_local(read, Connectivity::Offline));
         Box::pin(
             self.coordinator
@@ -180,7 +182,7 @@ impl Objects {
         .await
     }
 
-    async fn read_local(&self, read: ModalRead<'_>, connectivity: Connectivity) -> Option<Observed<Located>> {
+    async fn read_local(&self, read: ModalRead<'_>, connectivity: Connectivity) -> Option<Observed<FoundVersion>> {
         let mode = read.mode(connectivity)?;
         let replicas = match connectivity {
             Connectivity::Online => Replicas::Nearest,
@@ -192,15 +194,15 @@ impl Objects {
     }
 
     /// Whether the object may have been replaced so long ago that a node with a full disk has collected its blocks.
-    fn may_have_lost_blocks(&self, read: ModalRead<'_>, local: &Observed<Located>) -> bool {
+    fn may_have_lost_blocks(&self, read: ModalRead<'_>, local: &Observed<FoundVersion>) -> bool {
         let grace = Duration::from_millis(self.coordinator.limits.collect_grace_full_ms);
-        let has_blocks = |located: &Located| !matches!(located.object.body, Body::Inline(_));
+        let has_blocks = |located: &FoundVersion| !matches!(located.object.body, Body::Inline(_));
         let is_permanent = (read.settings.content_addressing()).is_some_and(|addressing| !addressing.allow_delete);
         local.staleness > Some(grace) && local.result.as_ref().is_ok_and(has_blocks) && !is_permanent
     }
 
     /// Reads linearizably, and confirms the row so that the next read can be local.
-    async fn read_quorum(&self, read: ModalRead<'_>) -> Observed<Located> {
+    async fn read_quorum(&self, read: ModalRead<'_>) -> Observed<FoundVersion> {
         let mut chosen = None;
         let result = self.locate_chosen(read.at, read.fetch, &mut chosen).await;
         let token = chosen.map_or(SessionToken::Quorum, |(row, ballot)| {

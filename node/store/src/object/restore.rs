@@ -11,27 +11,27 @@ use trellis_spec::row::{Body, Object};
 
 use super::annotation_rows::AnnotationRows;
 use super::annotations::CopiedAnnotations;
-use super::locate::{Addressed, Located};
+use super::locate::{FoundVersion, ObjectRef};
 use super::{Destination, Objects, Writer, attributes, parts_of};
-use crate::body::blocks_out::PageReads;
+use crate::body::download::PageReads;
 use crate::common::cause::ChangeCause;
 use crate::common::support::{CoordinatorExt, deadline_for};
 
 impl Objects {
-    /// Restores a version, if the condition holds for the current one. No block is read or written, and the object's envelope
-    /// stays valid, so its encryption key is not needed.
+    /// Restores a version, if the condition holds for the current one. No block is read or written, and the object's
+    /// envelope stays valid, so its encryption key is not needed.
     #[boxed]
     pub async fn restore<'a>(
         &'a self,
         origin: &Origin,
-        source: Addressed<'a>,
+        source: ObjectRef<'a>,
         condition: &WriteCondition,
     ) -> Result<ObjectInfo, StoreError> {
-        let Addressed { bucket, key, .. } = source;
+        let ObjectRef { bucket, key, .. } = source;
         let located = self.locate(source, Fetch::Full).await?;
         let (
             rows,
-            Located {
+            FoundVersion {
                 mut object, version, ..
             },
         ) = (AnnotationRows::of(source, &located), located);

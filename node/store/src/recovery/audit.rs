@@ -1,13 +1,13 @@
 //! Checks that the objects in this node's partitions can still be read after a forced layout.
 //!
-//! Anti-entropy repair finds lost blocks through their references, which are lost together with a block's partition. The audit
-//! starts from the rows of objects instead, and also finds lost parts and lost pages of manifests.
+//! Anti-entropy repair finds lost blocks through their references, which are lost together with a block's partition.
+//! The audit starts from the rows of objects instead, and also finds lost parts and lost pages of manifests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use trellis_cluster::{Lost, RecoveryStage, Target, find_missing_keys};
+use trellis_cluster::{LostBlocks, RecoveryStage, Target, find_missing_keys};
 use trellis_env::boxed;
 use trellis_spec::layout::Partition;
 use trellis_spec::register::Fetch;
@@ -24,8 +24,8 @@ const PAGE_ROWS: usize = 256;
 /// The number of objects, and of blocks of each, that are checked concurrently.
 const CONCURRENT_CHECKS: usize = 8;
 
-/// Something that an object needs.
-enum Needed {
+/// Data that an object depends on.
+enum Dependency {
     Body(Body),
     /// A part, or a page of a manifest.
     Row(Address),
@@ -44,7 +44,7 @@ impl Reconciler {
         for partition in partitions {
             self.until_synced(partition).await;
             let lost = self.retry(|| self.audit_partition(partition)).await;
-            repairs.copies.note_unreadable(partition, &lost);
+            repairs.copies.record_unreadable(partition, &lost);
             losses.insert(partition, lost);
             repairs.recovery.step();
         }
@@ -59,7 +59,7 @@ impl Reconciler {
             coordinator.env.clock.sleep(interval).await;
             for (partition, lost) in &mut losses {
                 *lost = self.retry(|| self.recheck(*partition, lost)).await;
-                repairs.copies.note_unreadable(*partition, lost);
+                repairs.copies.record_unreadable(*partition, lost);
             }
         }
     }
@@ -79,8 +79,8 @@ impl Reconciler {
 
     /// Removes the objects that have been deleted, overwritten or healed.
     #[boxed]
-    async fn recheck(&self, partition: Partition, before: &Lost) -> Result<Lost, String> {
-        let (mut lost, references) = (Lost::default(), Vec::from_iter(before.references().cloned()));
+    async fn recheck(&self, partition: Partition, before: &LostBlocks) -> Result<LostBlocks, String> {
+        let (mut lost, references) = (LostBlocks::default(), Vec::from_iter(before.references().cloned()));
         for reference in references {
             if let Some(reference) = self.check_row(reference.owner).await? {
                 lost.add(&reference);
@@ -93,13 +93,13 @@ impl Reconciler {
     }
 
     #[boxed]
-    async fn audit_partition(&self, partition: Partition) -> Result<Lost, String> {
+    async fn audit_partition(&self, partition: Partition) -> Result<LostBlocks, String> {
         let coordinator = &*self.coordinator;
-        let (mut lost, mut locked) = (Lost::default(), BTreeSet::<BucketId>::new());
+        let (mut lost, mut locked) = (LostBlocks::default(), BTreeSet::<BucketId>::new());
         for table in TABLES {
             let (mut next, end) = (Some(table.to_vec()), successor(table).unwrap_or_default());
             while let Some(from) = next {
-                let page = coordinator.replica.look(partition, &from, &end, PAGE_ROWS);
+                let page = coordinator.replica.scan_local(partition, &from, &end, PAGE_ROWS);
                 let page = page.map_err(|error| error.to_string())?;
                 let mut objects = Vec::new();
                 for (key, cell) in page.cells {
@@ -160,11 +160,11 @@ impl Reconciler {
     /// The hash of a block that no replica has, or of the key of a missing row.
     #[boxed]
     async fn first_missing(&self, object: &Object) -> Result<Option<BlockName>, String> {
-        let (coordinator, mut needed) = (&*self.coordinator, vec![Needed::Body(object.body.clone())]);
+        let (coordinator, mut needed) = (&*self.coordinator, vec![Dependency::Body(object.body.clone())]);
         while let Some(next) = needed.pop() {
             match next {
-                Needed::Body(Body::Inline(_)) => {}
-                Needed::Body(Body::Blocks(blocks)) => {
+                Dependency::Body(Body::Inline(_)) => {}
+                Dependency::Body(Body::Blocks(blocks)) => {
                     for chunk in blocks.chunks(CONCURRENT_CHECKS) {
                         self.throttle(chunk.len() as u64).await;
                         let probes: Vec<_> = chunk.iter().map(|block| coordinator.has_block(*block)).collect();
@@ -176,12 +176,12 @@ impl Reconciler {
                         }
                     }
                 }
-                Needed::Body(Body::Paged(pages)) => {
+                Dependency::Body(Body::Paged(pages)) => {
                     let numbers = (0..).take(pages.page_bytes.len());
-                    needed.extend(numbers.map(|number| Needed::Row(Address::manifest(pages.manifest, number))));
+                    needed.extend(numbers.map(|number| Dependency::Row(Address::manifest(pages.manifest, number))));
                 }
-                Needed::Row(address) => match self.live_row(address.clone()).await? {
-                    Some(row) => needed.extend(needed_by(row)),
+                Dependency::Row(address) => match self.live_row(address.clone()).await? {
+                    Some(row) => needed.extend(dependencies_of(row)),
                     None => return Ok(Some(BlockName::of(&address.key))),
                 },
             }
@@ -191,8 +191,8 @@ impl Reconciler {
 
     /// Waits for the time that the rate limit of background work allots to this many requests.
     async fn throttle(&self, requests: u64) {
-        let _turn = self.pace.lock().await;
-        self.coordinator.rest(requests).await;
+        let _guard = self.rate_limiter.lock().await;
+        self.coordinator.throttle_steps(requests).await;
     }
 
     async fn live_row(&self, address: Address) -> Result<Option<Row>, String> {
@@ -202,17 +202,17 @@ impl Reconciler {
     }
 }
 
-/// What a part or a page refers to.
-fn needed_by(row: Row) -> Vec<Needed> {
+/// The data that a part or a page refers to.
+fn dependencies_of(row: Row) -> Vec<Dependency> {
     let listed = if let Row::Page(page) = row {
         page.listed
     } else if let Row::Manifest(listed) = row {
         listed
     } else {
-        return Vec::from_iter(row.part().map(|part| Needed::Body(part.body.clone())));
+        return Vec::from_iter(row.part().map(|part| Dependency::Body(part.body.clone())));
     };
     match listed {
-        Manifest::Blocks(blocks) => vec![Needed::Body(Body::Blocks(blocks))],
-        Manifest::Parts(parts) => parts.into_iter().map(|part| Needed::Row(part.part)).collect(),
+        Manifest::Blocks(blocks) => vec![Dependency::Body(Body::Blocks(blocks))],
+        Manifest::Parts(parts) => parts.into_iter().map(|part| Dependency::Row(part.part)).collect(),
     }
 }

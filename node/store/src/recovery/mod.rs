@@ -1,4 +1,5 @@
-//! The worker that [reconciles](trellis_spec::recovery) all buckets after a forced layout, and then looks for lost data.
+//! The worker that [reconciles](trellis_spec::recovery) all buckets after a forced layout, and then searches for lost
+//! data.
 
 mod audit;
 mod damage;
@@ -31,21 +32,21 @@ pub(crate) struct Reconciler {
     coordinator: Arc<Coordinator>,
     buckets: Arc<Buckets>,
     /// Held while the audit waits, so that its concurrent checks share one rate limit.
-    pace: tokio::sync::Mutex<()>,
+    rate_limiter: tokio::sync::Mutex<()>,
 }
 
 impl Reconciler {
-    pub fn new(coordinator: Arc<Coordinator>, buckets: Arc<Buckets>) -> Self {
+    pub(crate) fn new(coordinator: Arc<Coordinator>, buckets: Arc<Buckets>) -> Self {
         Reconciler {
             coordinator,
             buckets,
-            pace: tokio::sync::Mutex::default(),
+            rate_limiter: tokio::sync::Mutex::default(),
         }
     }
 
     /// Runs until the node stops.
     #[boxed]
-    pub async fn run(self: Arc<Self>) {
+    pub(crate) async fn run(self: Arc<Self>) {
         tokio::join!(
             self.recover(),
             self.watch_missing_keys(),

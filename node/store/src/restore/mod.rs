@@ -1,7 +1,7 @@
 //! Point-in-time restore: makes the objects of an earlier time current again, one page of keys per request.
 //!
-//! A restore only adds versions and delete markers, so it is safe to interrupt, and a later restore can undo it. It keeps no
-//! state on the node. Keys that are already restored are recognised by comparing their versions.
+//! A restore only adds versions and delete markers, so it is safe to interrupt, and a later restore can undo it. It
+//! keeps no state on the node. Keys that are already restored are recognised by comparing their versions.
 
 pub mod cursor;
 mod history;
@@ -40,7 +40,8 @@ const CONCURRENT_KEYS: usize = 32;
 const PAGE_TIME_LIMIT: Duration = Duration::from_secs(2);
 
 impl ClusterStore {
-    /// Restores, or only previews, one page of keys. A key that fails is reported in the page and does not stop the others.
+    /// Restores, or only previews, one page of keys. A key that fails is reported in the page and does not stop the
+    /// others.
     #[boxed]
     pub async fn restore_page(&self, bucket: &BucketInfo, request: &RestoreRequest) -> Result<RestorePage, StoreError> {
         let now = Timestamp::from_ms(self.coordinator.now_ms());
@@ -184,10 +185,12 @@ impl Restore<'_> {
         Ok(Some(Outcome { change, bytes, expiry }))
     }
 
-    /// The rule that will expire a current object with the content and tags of `version`, if it was written at `modified`.
+    /// The rule that will expire a current object with the content and tags of `version`, if it was written at
+    /// `modified`.
     async fn expiry(&self, version: &ListedVersion, modified: Timestamp, now: Timestamp) -> Option<RestoreExpiry> {
         let lifecycle = self.lifecycle.as_ref()?;
-        // A warning must not keep a key from being restored, so rules that filter by tags are skipped if this read fails.
+        // A warning must not keep a key from being restored, so rules that filter by tags are skipped if this read
+        // fails.
         let info = match lifecycle.needs_tags() {
             true => self.store.head_version(self.bucket, address(version), None).await.ok(),
             false => None,
@@ -227,8 +230,8 @@ impl Restore<'_> {
         Ok(())
     }
 
-    /// Whether the current version is the earlier one, or a copy of it. An equal ETag is not enough: an object that is copied
-    /// onto itself can get other metadata or another encryption key.
+    /// Whether the current version is the earlier one, or a copy of it. An equal ETag is not enough: an object that is
+    /// copied onto itself can get other metadata or another encryption key.
     async fn is_restored(&self, history: &KeyHistory) -> Result<bool, StoreError> {
         let (current, Some(earlier)) = (&history.current, &history.earlier) else {
             return Ok(false);

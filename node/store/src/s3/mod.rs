@@ -26,7 +26,7 @@ use trellis_s3api::store::{
 
 use crate::ClusterStore;
 use crate::common::cause::ChangeCause;
-use crate::object::locate::Addressed;
+use crate::object::locate::ObjectRef;
 use crate::object::{OpenObject, Writer};
 use crate::uploads::assembly::Request;
 use crate::versions::convert::{marker_before, stored_id};
@@ -103,7 +103,7 @@ impl ObjectStore for ClusterStore {
         change: BesideChange,
     ) -> Result<ObjectInfo, StoreError> {
         self.objects
-            .change_headers(Addressed::current(bucket, key), &change)
+            .change_headers(ObjectRef::current(bucket, key), &change)
             .await
     }
 
@@ -115,7 +115,7 @@ impl ObjectStore for ClusterStore {
         put: PutAnnotation,
         text: Body,
     ) -> Result<ObjectInfo, StoreError> {
-        let at = Addressed::current(bucket, key);
+        let at = ObjectRef::current(bucket, key);
         self.objects.annotate(at, put, text, Bypass::None).await
     }
 
@@ -126,7 +126,7 @@ impl ObjectStore for ClusterStore {
         name: &AnnotationName,
     ) -> Result<OpenObject, StoreError> {
         self.objects
-            .open_annotation(Addressed::current(bucket, key), name)
+            .open_annotation(ObjectRef::current(bucket, key), name)
             .await
     }
 
@@ -137,7 +137,7 @@ impl ObjectStore for ClusterStore {
         scan: AnnotationScan,
     ) -> Result<AnnotationPage, StoreError> {
         self.objects
-            .annotations_page(Addressed::current(bucket, key), &scan)
+            .annotations_page(ObjectRef::current(bucket, key), &scan)
             .await
     }
 
@@ -150,7 +150,7 @@ impl ObjectStore for ClusterStore {
         condition: WriteCondition,
     ) -> Result<(), StoreError> {
         self.objects
-            .remove_annotation(Addressed::current(bucket, key), name, &condition, Bypass::None)
+            .remove_annotation(ObjectRef::current(bucket, key), name, &condition, Bypass::None)
             .await
     }
 
@@ -181,11 +181,11 @@ impl ObjectStore for ClusterStore {
     }
 
     async fn get_object(&self, bucket: &BucketInfo, key: &ObjectKey) -> Result<OpenObject, StoreError> {
-        self.objects.open(Addressed::current(bucket, key)).await
+        self.objects.open(ObjectRef::current(bucket, key)).await
     }
 
     async fn head_object(&self, bucket: &BucketInfo, key: &ObjectKey) -> Result<ObjectInfo, StoreError> {
-        self.objects.head(Addressed::current(bucket, key)).await
+        self.objects.head(ObjectRef::current(bucket, key)).await
     }
 
     async fn head_object_with_key(
@@ -195,7 +195,7 @@ impl ObjectStore for ClusterStore {
         customer_key: Option<&CustomerKey>,
     ) -> Result<ObjectInfo, StoreError> {
         self.objects
-            .head_with_key(Addressed::current(bucket, key), customer_key)
+            .head_with_key(ObjectRef::current(bucket, key), customer_key)
             .await
     }
 
@@ -210,7 +210,7 @@ impl ObjectStore for ClusterStore {
         customer_key: Option<&CustomerKey>,
         wanted: Guarantee,
     ) -> Observed<ObjectInfo> {
-        let at = Addressed::current(bucket, key);
+        let at = ObjectRef::current(bucket, key);
         self.objects.head_with(at, customer_key, wanted).await
     }
 
@@ -239,7 +239,7 @@ impl ObjectStore for ClusterStore {
     }
 
     async fn get_version(&self, bucket: &BucketInfo, object: ObjectVersion<'_>) -> Result<OpenObject, StoreError> {
-        self.objects.open(Addressed::version(bucket, object)?).await
+        self.objects.open(ObjectRef::version(bucket, object)?).await
     }
 
     async fn head_version(
@@ -249,7 +249,7 @@ impl ObjectStore for ClusterStore {
         key: Option<&CustomerKey>,
     ) -> Result<ObjectInfo, StoreError> {
         self.objects
-            .head_with_key(Addressed::version(bucket, object)?, key)
+            .head_with_key(ObjectRef::version(bucket, object)?, key)
             .await
     }
 
@@ -261,7 +261,7 @@ impl ObjectStore for ClusterStore {
         change: BesideChange,
     ) -> Result<ObjectInfo, StoreError> {
         self.objects
-            .change_headers(Addressed::version(bucket, object)?, &change)
+            .change_headers(ObjectRef::version(bucket, object)?, &change)
             .await
     }
 
@@ -274,7 +274,7 @@ impl ObjectStore for ClusterStore {
         change: LockChange,
     ) -> Result<ObjectInfo, StoreError> {
         let id = version.map(stored_id).transpose()?;
-        self.objects.change_lock(Addressed { bucket, key, id }, change).await
+        self.objects.change_lock(ObjectRef { bucket, key, id }, change).await
     }
 
     async fn restore_version(
@@ -285,7 +285,7 @@ impl ObjectStore for ClusterStore {
         condition: WriteCondition,
     ) -> Result<ObjectInfo, StoreError> {
         self.objects
-            .restore(origin, Addressed::version(bucket, object)?, &condition)
+            .restore(origin, ObjectRef::version(bucket, object)?, &condition)
             .await
     }
 
@@ -318,7 +318,7 @@ impl ObjectStore for ClusterStore {
         text: Body,
         bypass: Bypass,
     ) -> Result<ObjectInfo, StoreError> {
-        let at = Addressed::version(bucket, object)?;
+        let at = ObjectRef::version(bucket, object)?;
         self.objects.annotate(at, put, text, bypass).await
     }
 
@@ -329,7 +329,7 @@ impl ObjectStore for ClusterStore {
         name: &AnnotationName,
     ) -> Result<OpenObject, StoreError> {
         self.objects
-            .open_annotation(Addressed::version(bucket, object)?, name)
+            .open_annotation(ObjectRef::version(bucket, object)?, name)
             .await
     }
 
@@ -340,7 +340,7 @@ impl ObjectStore for ClusterStore {
         scan: AnnotationScan,
     ) -> Result<AnnotationPage, StoreError> {
         self.objects
-            .annotations_page(Addressed::version(bucket, object)?, &scan)
+            .annotations_page(ObjectRef::version(bucket, object)?, &scan)
             .await
     }
 
@@ -365,7 +365,7 @@ impl ObjectStore for ClusterStore {
         condition: WriteCondition,
         bypass: Bypass,
     ) -> Result<(), StoreError> {
-        let at = Addressed::version(bucket, object)?;
+        let at = ObjectRef::version(bucket, object)?;
         self.objects.remove_annotation(at, name, &condition, bypass).await
     }
 
@@ -387,7 +387,7 @@ impl ObjectStore for ClusterStore {
         key: &ObjectKey,
         upload: NewUpload,
     ) -> Result<UploadId, StoreError> {
-        self.explain(self.uploads.begin_upload(origin, bucket, key, upload).await)
+        self.explain(self.uploads.create_upload(origin, bucket, key, upload).await)
     }
 
     async fn upload_metadata(
@@ -419,7 +419,7 @@ impl ObjectStore for ClusterStore {
         condition: WriteCondition,
     ) -> Result<ObjectInfo, StoreError> {
         let request = Request {
-            asked: &completion,
+            completion: &completion,
             customer: None,
         };
         self.explain(self.uploads.complete(bucket, key, upload, request, &condition).await)
@@ -433,7 +433,7 @@ impl ObjectStore for ClusterStore {
         complete: CompleteUpload,
     ) -> Result<ObjectInfo, StoreError> {
         let request = Request {
-            asked: &complete.completion,
+            completion: &complete.completion,
             customer: complete.customer_key.as_ref(),
         };
         self.uploads

@@ -1,7 +1,7 @@
 //! Spreads the index of a bucket over the nodes, as [range shards](trellis_spec::shard).
 //!
-//! [`plan`] chooses the next move, [`worker`] runs it periodically, and [`mover`] drives a move through its stages. This file
-//! starts moves, including those that operators request, and [`report`] describes shards to operators.
+//! [`plan`] chooses the next move, `worker` runs it periodically, and `mover` drives a move through its stages.
+//! This file starts moves, including those that operators request, and `report` describes shards to operators.
 
 mod mover;
 pub mod plan;
@@ -43,7 +43,7 @@ pub enum ShardError {
     /// No shard starts at the requested key.
     #[error("no shard starts at {0:?}; `trellis bucket show` lists the first key of each shard")]
     NoSuchBoundary(String),
-    /// The shard has no middle.
+    /// The shard has too few keys to be split in the middle.
     #[error("the largest shard has fewer than two keys; specify the key at which to split")]
     TooFewKeys,
     /// The map has reached its maximum size.

@@ -1,8 +1,8 @@
 //! Chooses the next move of a bucket.
 //!
-//! A node's *share* of a bucket is its fraction of the partitions, which the layout derives from capacities and zones. Its
-//! *excess* is the size of the shards that it stores, minus that share. Each move reduces the sum of the squared excesses,
-//! weighted by share, so a bucket that stops changing also stops moving.
+//! A node's *share* of a bucket is its fraction of the partitions, which the layout derives from capacities and zones.
+//! Its *excess* is the size of the shards that it stores, minus that share. Each move reduces the sum of the squared
+//! excesses, weighted by share, so a bucket that stops changing also stops moving.
 
 use trellis_spec::layout::{Layout, Partition};
 use trellis_spec::shard::SHARDS_MAX;

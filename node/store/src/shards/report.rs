@@ -1,4 +1,5 @@
-//! Describes the shards and moves of buckets for operators. A figure that the replicas do not report in time is omitted.
+//! Describes the shards and moves of buckets for operators. A figure that the replicas do not report in time is
+//! omitted.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -151,8 +152,8 @@ impl Sharding {
         })
     }
 
-    /// The moves of all buckets; `None` if the buckets cannot be listed promptly. Cached maps are not enough, because a node
-    /// learns of a move only when it uses the range, and need not learn that the move has finished.
+    /// The moves of all buckets; `None` if the buckets cannot be listed promptly. Cached maps are not enough, because a
+    /// node learns of a move only when it uses the range, and need not learn that the move has finished.
     #[boxed]
     pub(crate) async fn all_moves(&self) -> Option<Vec<BucketMove>> {
         let layout = self.layout().ok()?;
@@ -189,7 +190,8 @@ impl Sharding {
         moves
     }
 
-    /// The sizes that arrive within the timeout. Shards without a quorum are skipped, so that they do not delay the others.
+    /// The sizes that arrive within the timeout. Shards without a quorum are skipped, so that they do not delay the
+    /// others.
     async fn sizes(
         &self,
         layout: &Layout,

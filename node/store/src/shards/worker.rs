@@ -1,4 +1,5 @@
-//! The background worker that balances buckets. A bucket is planned by a replica of the partition that its ID hashes to.
+//! The background worker that balances buckets. A bucket is planned by a replica of the partition that its ID hashes
+//! to.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +31,7 @@ const STALLED_INTERVALS: u32 = 6;
 /// The number of moves that one bucket gets before the worker turns to the next one.
 const MOVES_PER_ROUND_MAX: usize = 8;
 
-/// What the worker remembers about a bucket. All times are monotonic.
+/// The worker's state for one bucket. All times are monotonic.
 #[derive(Default)]
 struct History {
     is_deleted: bool,
@@ -156,7 +157,8 @@ impl Sharding {
         Ok(loads)
     }
 
-    /// Returns `None` if the shard cannot be cut anywhere near the planned size, because few keys have most of its rows.
+    /// Returns `None` if the shard cannot be cut anywhere near the planned size, because few keys have most of its
+    /// rows.
     async fn start(
         &self,
         layout: &Layout,

@@ -7,7 +7,9 @@ use trellis_s3api::checksum::Algorithm;
 use trellis_s3api::encryption::{BodyKey, CustomerKey, Seal, is_authenticated};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::ObjectKey;
-use trellis_s3api::store::multipart::{Completion as Asked, PartInfo, admit_completion, assemble, open_upload};
+use trellis_s3api::store::multipart::{
+    Completion as CompletionBody, PartInfo, admit_completion, assemble, open_upload,
+};
 use trellis_spec::row::{BlockName, Body, Manifest, Object, PageRef, PartRef, RowKey, VersionId};
 
 use super::{StoredUpload, Uploads, upload_info};
@@ -16,36 +18,41 @@ use crate::common::support::CoordinatorExt;
 use crate::object::attributes;
 use crate::object::envelope::Sealing;
 
-/// Parts that one page of a manifest names.
+/// The number of parts that one manifest page lists.
 const PARTS_IN_PAGE: usize = 500;
 
 /// A request to complete an upload.
 #[derive(Clone, Copy)]
 pub struct Request<'a> {
-    pub asked: &'a Asked,
+    pub completion: &'a CompletionBody,
     pub(crate) customer: Option<&'a CustomerKey>,
 }
 
 impl Uploads {
-    /// Validates the request, and returns the object and the pages of its manifest. `row` is the key of the object's row.
+    /// Validates the request, and returns the object and the pages of its manifest. `row` is the key of the object's
+    /// row.
     pub(super) async fn assemble(
         &self,
         (key, row): (&ObjectKey, &RowKey),
         upload: &StoredUpload,
         stored: &BTreeMap<u16, Vec<StoredPart>>,
-        Request { asked, customer }: Request<'_>,
+        Request { completion, customer }: Request<'_>,
     ) -> Result<(Object, Vec<Manifest>), StoreError> {
         let (info, metadata) = (upload_info(key, upload), attributes::to_metadata(&upload.row.headers));
-        admit_completion(&metadata, info.checksum.is_some(), asked)?;
+        admit_completion(&metadata, info.checksum.is_some(), completion)?;
         let body_key = open_upload(&*self.encryption_keys, &metadata, customer).await?;
         let attribute_key = body_key.as_ref().and_then(BodyKey::attribute_key);
         let is_sealed = is_authenticated(&upload.row.headers);
-        let keyless = (is_sealed && attribute_key.is_none()).then(|| without_part_checksums(asked));
+        let keyless = (is_sealed && attribute_key.is_none()).then(|| without_part_checksums(completion));
         if let Some(keyless) = &keyless {
-            admit_completion(&metadata, info.checksum.is_some() || asked.checksum.is_some(), keyless)?;
+            admit_completion(
+                &metadata,
+                info.checksum.is_some() || completion.checksum.is_some(),
+                keyless,
+            )?;
         }
         let mut chosen: BTreeMap<u16, (&StoredPart, PartInfo)> = BTreeMap::new();
-        for named in &asked.parts {
+        for named in &completion.parts {
             if let Some(part) = stored.get(&named.number).and_then(|versions| newest(versions)) {
                 chosen.insert(
                     named.number,
@@ -54,14 +61,14 @@ impl Uploads {
             }
         }
         let lookup = |number: u16| chosen.get(&number).map(|(_, info)| info);
-        let least = self.coordinator.limits.part_min_bytes;
-        let assembly = assemble(&info, keyless.as_ref().unwrap_or(asked), least, lookup)?;
+        let min_part_bytes = self.coordinator.limits.part_min_bytes;
+        let assembly = assemble(&info, keyless.as_ref().unwrap_or(completion), min_part_bytes, lookup)?;
 
         let algorithm = info.checksum.map_or(Algorithm::Crc64Nvme, |(algorithm, _)| algorithm);
         let parts: Vec<PartRef> = chosen.values().map(|(part, _)| part_ref(part, algorithm)).collect();
         let pages = parts.chunks(PARTS_IN_PAGE);
         let bytes = |page: &[PartRef]| page.iter().map(|part| part.size).sum();
-        // Every completion of an upload makes the same version, the upload's: as long as that is current, its parts stay.
+        // Every completion of an upload uses the upload's ID as the version, so the parts are kept while it is current.
         let mut object = Object {
             version: VersionId(upload.id.0),
             modified_ms: self.coordinator.creation_ms(),
@@ -84,18 +91,18 @@ impl Uploads {
 
     /// The digest by which a retry of this request is recognised.
     ///
-    /// It is stored, so for an encrypted upload it must not confirm a guess of the content: it is keyed with the cluster
-    /// secret, and for SSE-C, which also protects against the holder of that secret, it omits the checksums.
-    pub(super) fn request_digest(&self, upload: &StoredUpload, asked: &Asked) -> [u8; 32] {
+    /// It is stored, so for an encrypted upload it must not confirm a guess of the content: it is keyed with the
+    /// cluster secret, and for SSE-C, which also protects against the holder of that secret, it omits the checksums.
+    pub(super) fn request_digest(&self, upload: &StoredUpload, completion: &CompletionBody) -> [u8; 32] {
         if !is_authenticated(&upload.row.headers) {
-            return fingerprint(asked);
+            return fingerprint(completion);
         }
         let seal = Seal::read(&upload.row.headers).ok().flatten();
         let digest = match seal.is_some_and(|seal| seal.method.key_name().is_some()) {
-            true => fingerprint(asked),
-            false => fingerprint(&Asked {
+            true => fingerprint(completion),
+            false => fingerprint(&CompletionBody {
                 checksum: None,
-                ..without_part_checksums(asked)
+                ..without_part_checksums(completion)
             }),
         };
         self.encryption_keys.default_key().mac("completion", &digest)
@@ -103,13 +110,13 @@ impl Uploads {
 }
 
 /// The request as far as it can be validated without the customer key. The ETags still identify each part.
-fn without_part_checksums(asked: &Asked) -> Asked {
-    let mut asked = Asked {
+fn without_part_checksums(completion: &CompletionBody) -> CompletionBody {
+    let mut completion = CompletionBody {
         customer_md5: None,
-        ..asked.clone()
+        ..completion.clone()
     };
-    asked.parts.iter_mut().for_each(|part| part.checksum = None);
-    asked
+    completion.parts.iter_mut().for_each(|part| part.checksum = None);
+    completion
 }
 
 /// A manifest keeps one checksum of each part, in its stored form.
@@ -127,7 +134,7 @@ fn part_ref(part: &StoredPart, algorithm: Algorithm) -> PartRef {
     }
 }
 
-/// A digest of what was asked for, in an encoding that later programs make alike.
-pub fn fingerprint(asked: &Asked) -> [u8; 32] {
-    BlockName::of(&encode(asked)).0
+/// A digest of a completion request. It is stored, so later releases must produce the same encoding.
+pub fn fingerprint(completion: &CompletionBody) -> [u8; 32] {
+    BlockName::of(&encode(completion)).0
 }

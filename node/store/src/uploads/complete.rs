@@ -1,12 +1,16 @@
-//! Completing an upload, in four round trips: one more with a condition.
+//! Completes a multipart upload in four round trips, or five with a condition.
 //!
-//! Three steps, each of which a repeat finds done or does: the upload row moves from open to completing, which fixes
-//! parts, operation and version; the object row is written with that operation; the upload row moves to completed.
-//! The condition of the request is judged where it counts, at the object row; if it fails, the upload is open again.
+//! There are three steps. A retry either finds a step done or repeats it.
 //!
-//! Promises for a move of the upload row are asked for while it is found out what it moves to, and the pages of the
-//! manifest are stored while the claim is. A claim whose pages never arrived is put back to open by the next request
-//! that finds it, once its time is over.
+//! 1. The *claim* moves the upload's row from open to completing, which fixes the parts, the operation ID and the
+//!    version.
+//! 2. The object's row is written under that operation ID. The request's condition is evaluated on this row; if it
+//!    fails, the upload is reopened.
+//! 3. The upload's row moves to completed.
+//!
+//! To save round trips, the promises for each change of the upload's row are collected while its new value is being
+//! determined, and the manifest pages are stored concurrently with the claim. If the pages never arrive, the first
+//! request that finds the claim after its deadline reopens the upload.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,14 +33,14 @@ use trellis_spec::version::VersionId;
 use trellis_spec::version::lock::Lock;
 
 use super::assembly::Request;
-use super::versioned::Earlier;
-use super::{Outlived, StoredUpload, Uploads};
-use crate::body::blocks_out::PageReads;
+use super::versioned::EarlierAttempts;
+use super::{FenceOutcome, StoredUpload, Uploads};
+use crate::body::download::PageReads;
 use crate::body::ingest::write_pages;
 use crate::body::parts::{StoredPart, stored_parts};
-use crate::buckets::quota::Admitted;
-use crate::commit::version::Added;
-use crate::commit::{Commit, CommitMode, Committed};
+use crate::buckets::quota::QuotaPermit;
+use crate::commit::version::AddResult;
+use crate::commit::{Commit, CommitMode, CommitResult};
 use crate::common::cause::ChangeCause;
 use crate::common::ids::upload_id;
 use crate::common::index::BucketIndex;
@@ -47,69 +51,69 @@ use crate::{read_failed, write_failed};
 
 type Parts = BTreeMap<u16, Vec<StoredPart>>;
 /// A completed object, with the pages of its manifest if this request wrote them, and its version ID if it has one.
-type Completed = (Object, Vec<Manifest>, Option<VersionId>);
+type CompletedObject = (Object, Vec<Manifest>, Option<VersionId>);
 
-/// What an upload is to become.
+/// The planned completion of an upload.
 struct Plan {
-    /// Its row before; after the claim, the claim's.
+    /// The upload's row: as it was read before the claim, and as the claim wrote it afterwards.
     upload: StoredUpload,
     completion: Completion,
-    /// The pages of the manifest; none if they are stored already.
+    /// The pages of the manifest; empty if they are already stored.
     pages: Vec<Manifest>,
-    /// It has room in the bucket.
-    #[expect(dead_code, reason = "it is kept for its end")]
-    admitted: Admitted,
+    /// The reservation within the bucket's quota.
+    #[expect(dead_code, reason = "held only to be released on drop")]
+    admitted: QuotaPermit,
 }
 
 /// Why an upload was not claimed.
-enum Unclaimed {
-    /// It was completed before: the answer is given again.
+enum ClaimError {
+    /// The upload was already completed by the same request, so the response is repeated.
     Completed(Completion),
-    /// The gate is closed, for the bucket is being deleted, or is gone.
+    /// The gate is closed, because the bucket is being deleted or has been deleted.
     Gated,
-    /// Nothing was claimed, or nobody knows.
+    /// The claim failed, or its outcome is unknown.
     Failed(StoreError),
 }
 
 /// Why a claimed upload was not completed.
-enum Unfinished {
-    /// The condition did not hold of an object with this tag, or of none.
-    Refused(Option<Etag>),
-    /// The object may be there, or come yet.
+enum CompletionError {
+    /// The condition failed on an object with this ETag, or on a missing object.
+    Rejected(Option<Etag>),
+    /// The object may have been written, or may still appear later.
     Failed(StoreError),
 }
 
-impl From<StoreError> for Unclaimed {
+impl From<StoreError> for ClaimError {
     fn from(error: StoreError) -> Self {
-        Unclaimed::Failed(error)
+        ClaimError::Failed(error)
     }
 }
 
-impl From<ClusterError> for Unclaimed {
+impl From<ClusterError> for ClaimError {
     fn from(error: ClusterError) -> Self {
         match error {
-            ClusterError::Gated => Unclaimed::Gated,
+            ClusterError::Gated => ClaimError::Gated,
             ClusterError::Unreached | ClusterError::Unknown | ClusterError::Full | ClusterError::Clock => {
-                Unclaimed::Failed(write_failed(error))
+                ClaimError::Failed(write_failed(error))
             }
         }
     }
 }
 
-impl From<StoreError> for Unfinished {
+impl From<StoreError> for CompletionError {
     fn from(error: StoreError) -> Self {
-        Unfinished::Failed(error)
+        CompletionError::Failed(error)
     }
 }
 
-impl From<ClusterError> for Unfinished {
+impl From<ClusterError> for CompletionError {
     fn from(_: ClusterError) -> Self {
-        Unfinished::Failed(StoreError::OutcomeUnknown)
+        CompletionError::Failed(StoreError::OutcomeUnknown)
     }
 }
 
 impl Uploads {
-    /// Makes an object of the parts that the client names.
+    /// Completes an upload with the parts that the client lists.
     #[boxed]
     pub async fn complete<'a>(
         &'a self,
@@ -123,10 +127,10 @@ impl Uploads {
         // The steps are boxed because their states together would fill a large part of the stack.
         let (object, pages, version) = match Box::pin(self.claim(bucket, key, id, request)).await {
             Ok(plan) => Box::pin(self.write_completed(bucket, key, plan, condition)).await,
-            Err(Unclaimed::Completed(completion)) => self.answer_again(bucket, key, completion).await,
-            // Without its claim it proposed no object.
-            Err(Unclaimed::Gated) => Err(self.buckets.kept_out(bucket).await),
-            Err(Unclaimed::Failed(error)) => Err(error),
+            Err(ClaimError::Completed(completion)) => self.repeat_result(bucket, key, completion).await,
+            // The claim failed, so no object was proposed.
+            Err(ClaimError::Gated) => Err(self.buckets.closed_gate_error(bucket).await),
+            Err(ClaimError::Failed(error)) => Err(error),
         }?;
         let parts = match pages.is_empty() {
             true => parts_of(&self.coordinator, PageReads::Quorum, &object).await?,
@@ -147,20 +151,22 @@ impl Uploads {
         key: &ObjectKey,
         id: RowUploadId,
         request: Request<'_>,
-    ) -> Result<Plan, Unclaimed> {
+    ) -> Result<Plan, ClaimError> {
         let (target, op) = (BucketIndex::of(bucket).upload(key, id), self.coordinator.fresh_op());
         let (planned, to_store) = oneshot::channel();
         let decided = async {
             let plan = Arc::new(Box::pin(self.plan(bucket, key, id, request)).await?);
-            let swap = plan.upload.moved_to(UploadState::Completing(plan.completion.clone()));
-            // Nobody waits for the plan only if the client has gone.
+            let swap = plan
+                .upload
+                .swap_to_state(UploadState::Completing(plan.completion.clone()));
+            // The receiver is dropped only if the client has disconnected.
             let _ = planned.send(plan);
-            Ok::<Swap, Unclaimed>(swap)
+            Ok::<Swap, ClaimError>(swap)
         };
         let claiming = async {
             match self.coordinator.swap_when(&target, op, u64::MAX, decided).await? {
                 Swapped::Written(_) => Ok(()),
-                Swapped::Refused(_) => Err(Unclaimed::Failed(StoreError::SlowDown)),
+                Swapped::Refused(_) => Err(ClaimError::Failed(StoreError::SlowDown)),
             }
         };
         let storing = async {
@@ -172,7 +178,7 @@ impl Uploads {
             Ok(Arc::into_inner(plan))
         };
         let ((), plan) = try_join(claiming, storing).await?;
-        let mut plan = plan.expect("what was claimed was planned, and the claim has let go of the plan");
+        let mut plan = plan.expect("a successful claim has a plan, and has dropped its reference to it");
         plan.upload.op = op;
         plan.upload.row.state = UploadState::Completing(plan.completion.clone());
         Ok(plan)
@@ -184,17 +190,17 @@ impl Uploads {
         key: &ObjectKey,
         id: RowUploadId,
         request: Request<'_>,
-    ) -> Result<Plan, Unclaimed> {
+    ) -> Result<Plan, ClaimError> {
         let upload = self.stored_upload(bucket, key, id);
         let (mut upload, (parts, _)) = try_join(upload, stored_parts(&self.coordinator, id, 0, usize::MAX)).await?;
-        self.note_versioning(bucket, &mut upload).await?;
-        let fingerprint = self.request_digest(&upload, request.asked);
+        self.mark_if_versioned(bucket, &mut upload).await?;
+        let fingerprint = self.request_digest(&upload, request.completion);
         match upload.row.state.clone() {
-            UploadState::Open => match self.assembled((bucket, key), upload, &parts, request).await {
-                // Parts go with their upload, which may have been given up after its row was read.
+            UploadState::Open => match self.plan_new((bucket, key), upload, &parts, request).await {
+                // The upload may have been aborted, and its parts collected, after its row was read.
                 Err(error @ StoreError::InvalidPart { .. }) => {
                     match self.stored_upload(bucket, key, id).await?.row.state {
-                        UploadState::Aborted => Err(Unclaimed::Failed(StoreError::NoSuchUpload)),
+                        UploadState::Aborted => Err(ClaimError::Failed(StoreError::NoSuchUpload)),
                         UploadState::Open | UploadState::Completing(_) | UploadState::Completed(_) => Err(error.into()),
                     }
                 }
@@ -207,19 +213,20 @@ impl Uploads {
                 }
                 Err(error) => Err(error.into()),
             },
-            UploadState::Completing(begun) if begun.asked == fingerprint => {
-                Ok(self.resumed(bucket, key, upload, begun).await?)
+            UploadState::Completing(earlier) if earlier.asked == fingerprint => {
+                Ok(self.plan_takeover(bucket, key, upload, earlier).await?)
             }
             UploadState::Completed(completion) if completion.asked == fingerprint => {
-                Err(Unclaimed::Completed(completion))
+                Err(ClaimError::Completed(completion))
             }
-            UploadState::Completing(_) => Err(Unclaimed::Failed(StoreError::SlowDown)),
-            UploadState::Completed(_) | UploadState::Aborted => Err(Unclaimed::Failed(StoreError::NoSuchUpload)),
+            UploadState::Completing(_) => Err(ClaimError::Failed(StoreError::SlowDown)),
+            UploadState::Completed(_) | UploadState::Aborted => Err(ClaimError::Failed(StoreError::NoSuchUpload)),
         }
     }
 
-    /// Marks the row that a claim will write if the bucket has versioning, so that the collector looks for the upload's versions.
-    async fn note_versioning(&self, bucket: &BucketInfo, upload: &mut StoredUpload) -> Result<(), StoreError> {
+    /// Marks the row that a claim will write if the bucket has versioning, so that the collector checks the upload's
+    /// versions.
+    async fn mark_if_versioned(&self, bucket: &BucketInfo, upload: &mut StoredUpload) -> Result<(), StoreError> {
         if self.buckets.versioning(bucket).await?.is_some() {
             upload.row.headers.insert(Upload::VERSIONED.to_owned(), String::new());
         }
@@ -227,7 +234,7 @@ impl Uploads {
     }
 
     /// Plans the completion of an open upload.
-    async fn assembled(
+    async fn plan_new(
         &self,
         (bucket, key): (&BucketInfo, &ObjectKey),
         mut upload: StoredUpload,
@@ -239,7 +246,7 @@ impl Uploads {
         let (stamp, until) = self.claim_stamp((bucket, key), &mut upload, Stamp::ZERO).await;
         let completion = Completion {
             op: self.coordinator.fresh_op(),
-            asked: self.request_digest(&upload, request.asked),
+            asked: self.request_digest(&upload, request.completion),
             object,
             stamp,
             until,
@@ -248,34 +255,39 @@ impl Uploads {
             upload,
             completion,
             pages,
-            admitted: Admitted::default(),
+            admitted: QuotaPermit::default(),
         })
     }
 
-    /// Takes over what somebody else began. Their claim may be all that they stored.
-    async fn resumed(
+    /// Takes over a completion that another request started. That request may have stored only its claim, without the
+    /// manifest.
+    async fn plan_takeover(
         &self,
         bucket: &BucketInfo,
         key: &ObjectKey,
         mut upload: StoredUpload,
-        begun: Completion,
+        earlier: Completion,
     ) -> Result<Plan, StoreError> {
-        if !self.has_pages(&begun.object).await? {
-            if self.outlive(bucket, key, &upload, &begun).await? == Outlived::Void {
-                self.move_upload(&upload, self.coordinator.fresh_op(), UploadState::Open)
+        if !self.has_pages(&earlier.object).await? {
+            if self.fence_completion(bucket, key, &upload, &earlier).await? == FenceOutcome::Void {
+                self.change_state(&upload, self.coordinator.fresh_op(), UploadState::Open)
                     .await?;
             }
             return Err(StoreError::SlowDown);
         }
-        let (stamp, until) = self.claim_stamp((bucket, key), &mut upload, begun.stamp).await;
-        let completion = Completion { stamp, until, ..begun };
+        let (stamp, until) = self.claim_stamp((bucket, key), &mut upload, earlier.stamp).await;
+        let completion = Completion {
+            stamp,
+            until,
+            ..earlier
+        };
         let pages = Vec::new();
         Ok(Plan {
             upload,
             completion,
             pages,
-            // It had room when it was begun.
-            admitted: Admitted::default(),
+            // The quota was checked when the completion started.
+            admitted: QuotaPermit::default(),
         })
     }
 
@@ -285,14 +297,16 @@ impl Uploads {
         };
         let numbers = (0_u32..).take(pages.page_bytes.len());
         let targets = numbers.map(|number| Target::of(Address::manifest(pages.manifest, number)));
-        let looks = targets.map(|target| async move { self.coordinator.read(&target, Fetch::Head).await });
-        let found = try_join_all(looks).await.map_err(read_failed)?;
+        let reads = targets.map(|target| async move { self.coordinator.read(&target, Fetch::Head).await });
+        let found = try_join_all(reads).await.map_err(read_failed)?;
         Ok(found.iter().all(|page| page.live().is_some()))
     }
 
-    /// The stamp of a claim, which no other try has, and the time until which it counts. It is above those of all earlier
-    /// tries, by whomever: what a minority took of them must not come back over what this one writes. The upload's row
-    /// keeps the latest time of all tries: clocks differ, and an earlier try may be the one that sleeps.
+    /// Returns a unique stamp for a claim, and the claim's deadline.
+    ///
+    /// The stamp exceeds those of all earlier attempts by any node, so a value that they left on a minority cannot
+    /// supersede this attempt's write. The upload's row keeps the latest deadline of all attempts, because clocks
+    /// differ and an earlier attempt may only be stalled.
     async fn claim_stamp(
         &self,
         (bucket, key): (&BucketInfo, &ObjectKey),
@@ -310,34 +324,34 @@ impl Uploads {
         (stamp, upload.row.until)
     }
 
-    /// Writes the object, and says so in the upload row; only then is the client answered. A claim carries a stamp of
-    /// its own: a coordinator whose claim was taken over can neither answer nor overwrite.
+    /// Writes the object, and records that in the upload's row before the client gets a response. Each claim has a
+    /// unique stamp, so a coordinator whose claim was taken over can neither acknowledge nor overwrite anything.
     async fn write_completed(
         &self,
         bucket: &BucketInfo,
         key: &ObjectKey,
         mut plan: Plan,
         condition: &WriteCondition,
-    ) -> Result<Completed, StoreError> {
-        const TRIES: usize = 3;
-        let began = plan.completion.stamp;
-        for number in 0..TRIES {
-            match self.carry_out(bucket, key, &plan, began, condition).await {
+    ) -> Result<CompletedObject, StoreError> {
+        const ATTEMPTS: usize = 3;
+        let first_stamp = plan.completion.stamp;
+        for number in 0..ATTEMPTS {
+            match self.write_and_record(bucket, key, &plan, first_stamp, condition).await {
                 Ok(version) => return Ok((plan.completion.object, plan.pages, version)),
-                // Something newer stands there: with a later stamp the object takes its place, as a PUT would.
-                Err(Unfinished::Failed(StoreError::OutcomeUnknown)) if condition.is_none() => {
+                // The row may hold a newer value. Retry under a later stamp to replace it, as a PUT would.
+                Err(CompletionError::Failed(StoreError::OutcomeUnknown)) if condition.is_none() => {
                     plan = self
-                        .claim_again(bucket, key, plan)
+                        .renew_claim(bucket, key, plan)
                         .await
                         .map_err(|_| StoreError::OutcomeUnknown)?;
                 }
-                // That the bucket is gone is said of all tries, other failures of the last alone.
-                Err(Unfinished::Failed(error)) if number == 0 || error == StoreError::NoSuchBucket => {
+                // A deleted bucket decides all attempts, whereas other errors describe only the last one.
+                Err(CompletionError::Failed(error)) if number == 0 || error == StoreError::NoSuchBucket => {
                     return Err(error);
                 }
-                Err(Unfinished::Failed(_)) => return Err(StoreError::OutcomeUnknown),
-                Err(Unfinished::Refused(current)) => {
-                    self.move_upload(&plan.upload, self.coordinator.fresh_op(), UploadState::Open)
+                Err(CompletionError::Failed(_)) => return Err(StoreError::OutcomeUnknown),
+                Err(CompletionError::Rejected(current)) => {
+                    self.change_state(&plan.upload, self.coordinator.fresh_op(), UploadState::Open)
                         .await?;
                     condition.holds(current.as_ref())?;
                     return Err(StoreError::PreconditionFailed);
@@ -347,30 +361,33 @@ impl Uploads {
         Err(StoreError::OutcomeUnknown)
     }
 
-    async fn carry_out(
+    async fn write_and_record(
         &self,
         bucket: &BucketInfo,
         key: &ObjectKey,
         plan: &Plan,
-        began: Stamp,
+        first_stamp: Stamp,
         condition: &WriteCondition,
-    ) -> Result<Option<VersionId>, Unfinished> {
+    ) -> Result<Option<VersionId>, CompletionError> {
         let (upload, completion) = (&plan.upload, &plan.completion);
         let mut version = None;
         let written = async {
             if upload.row.is_versioned() {
                 match Box::pin(self.add_completed_version(bucket, key, completion, condition)).await? {
-                    Added::Version(id) => version = Some(id),
-                    Added::Refused(current) => return Err(Unfinished::Refused(current)),
+                    AddResult::Version(id) => version = Some(id),
+                    AddResult::Rejected(current) => return Err(CompletionError::Rejected(current)),
                 }
             } else {
-                match self.write_claimed(bucket, key, completion, began, condition).await? {
-                    Committed::Done(_) => {}
-                    Committed::Refused(current) => return Err(Unfinished::Refused(current)),
-                    Committed::Versioned => return Err(Unfinished::Failed(StoreError::OutcomeUnknown)),
+                match self
+                    .write_claimed(bucket, key, completion, first_stamp, condition)
+                    .await?
+                {
+                    CommitResult::Done(_) => {}
+                    CommitResult::Rejected(current) => return Err(CompletionError::Rejected(current)),
+                    CommitResult::Versioned => return Err(CompletionError::Failed(StoreError::OutcomeUnknown)),
                 }
             }
-            Ok(upload.moved_to(UploadState::Completed(completion.clone())))
+            Ok(upload.swap_to_state(UploadState::Completed(completion.clone())))
         };
         let op = self.coordinator.fresh_op();
         match self
@@ -379,14 +396,14 @@ impl Uploads {
             .await?
         {
             Swapped::Written(_) => Ok(version),
-            // Taken over, or given up, after it was written.
-            Swapped::Refused(_) => Err(Unfinished::Failed(StoreError::OutcomeUnknown)),
+            // The claim was taken over, or the upload was aborted, after the object was written.
+            Swapped::Refused(_) => Err(CompletionError::Failed(StoreError::OutcomeUnknown)),
         }
     }
 
-    /// Renews a claim that is still this try's, with a later stamp.
-    async fn claim_again(&self, bucket: &BucketInfo, key: &ObjectKey, mut plan: Plan) -> Result<Plan, StoreError> {
-        self.note_versioning(bucket, &mut plan.upload).await?;
+    /// Renews the claim with a later stamp, if this request still holds it.
+    async fn renew_claim(&self, bucket: &BucketInfo, key: &ObjectKey, mut plan: Plan) -> Result<Plan, StoreError> {
+        self.mark_if_versioned(bucket, &mut plan.upload).await?;
         (plan.completion.stamp, plan.completion.until) = self
             .claim_stamp((bucket, key), &mut plan.upload, plan.completion.stamp)
             .await;
@@ -394,7 +411,7 @@ impl Uploads {
             self.coordinator.fresh_op(),
             UploadState::Completing(plan.completion.clone()),
         );
-        let moved = self.move_upload(&plan.upload, op, state.clone()).await?;
+        let moved = self.change_state(&plan.upload, op, state.clone()).await?;
         plan.upload.op = moved.ok_or(StoreError::SlowDown)?;
         plan.upload.row.state = state;
         Ok(plan)
@@ -405,9 +422,9 @@ impl Uploads {
         bucket: &BucketInfo,
         key: &ObjectKey,
         completion: &Completion,
-        began: Stamp,
+        first_stamp: Stamp,
         condition: &WriteCondition,
-    ) -> Result<Committed, StoreError> {
+    ) -> Result<CommitResult, StoreError> {
         let (stamp, until_us) = (completion.stamp, completion.until);
         let commit = Commit {
             bucket,
@@ -416,23 +433,28 @@ impl Uploads {
             content: Content::Value(object_row(completion.object.clone())),
             cause: ChangeCause::CompleteUpload,
             mode: match condition.is_none() {
-                true => CommitMode::Claimed { stamp, first: began },
+                true => CommitMode::Claimed {
+                    stamp,
+                    first: first_stamp,
+                },
                 false => CommitMode::Request { condition, until_us },
             },
         };
         self.committer.commit(commit).await?.finish()
     }
 
-    /// A repeat of a completed completion: the same answer, as long as its object is the current one or, with
-    /// versioning, as long as its version exists.
-    async fn answer_again(
+    /// Repeats the result of a finished completion, as long as its object is current or, with versioning, its version
+    /// exists.
+    async fn repeat_result(
         &self,
         bucket: &BucketInfo,
         key: &ObjectKey,
         completion: Completion,
-    ) -> Result<Completed, StoreError> {
+    ) -> Result<CompletedObject, StoreError> {
         let is_versioned = self.buckets.versioning(bucket).await?.is_some();
-        if is_versioned && let Earlier::Stored(id) = self.earlier_tries(bucket, key, completion.object.version).await? {
+        if is_versioned
+            && let EarlierAttempts::Stored(id) = self.earlier_attempts(bucket, key, completion.object.version).await?
+        {
             return Ok((completion.object, Vec::new(), Some(id)));
         }
         let found = self

@@ -1,12 +1,12 @@
-//! Uploads that nobody finishes: they end by themselves, and the status says what they hold.
+//! Aborts idle multipart uploads, and counts the unfinished ones for the status.
 //!
-//! Every node looks at the uploads whose rows it holds, round after round and at a limited pace. One is idle when neither
-//! its row nor a part of it was written for `upload_idle_s`. It is given up as by a client, which changes its row only if
-//! that is still as it was read.
+//! Every node periodically scans the uploads whose rows it stores, at a limited rate. An upload is idle if neither its
+//! row nor any part has been written for `upload_idle_s`. It is aborted in the same way as by a client, with a
+//! compare-and-swap on its row.
 //!
-//! Parts are rows of their own, and one that is being written is not to be seen yet, for as long as `upload_valid_s`. So
-//! who begins to write a part when the upload's row is older than half of `upload_idle_s` writes that row again, as it is
-//! ([`Uploads::renew`]); and an upload ends only when every part is over that began before its row was that old.
+//! Parts are separate rows, so a part in flight is invisible for up to `upload_valid_s`. A part that starts when the
+//! upload's row is older than half of `upload_idle_s` therefore rewrites that row unchanged (`Uploads::renew`). An
+//! upload is aborted only after every part that started before the row reached that age has finished or timed out.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -26,62 +26,62 @@ use crate::buckets::{Buckets, info};
 use crate::common::index::BucketIndex;
 use crate::common::support::CoordinatorExt;
 
-/// From one look at the uploads to the next.
-const LOOK_PAUSE_S: u64 = 900;
-/// Rows of one step of a look.
+/// The interval between scans.
+const SCAN_INTERVAL_S: u64 = 900;
+/// The number of rows that one step of a scan reads.
 const STEP_ROWS: usize = 256;
-/// How an upload's row begins.
+/// The key prefix of upload rows.
 const UPLOADS: &[u8] = b"u";
 
-/// What uploads hold that were neither completed nor given up, of those whose rows this node holds.
+/// Statistics of the multipart uploads whose rows this node stores, and that are neither completed nor aborted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct UnfinishedUploads {
-    /// How many there are.
+    /// The number of uploads.
     pub count: u64,
-    /// Bytes of their parts.
+    /// The total size of their parts.
     pub bytes: u64,
-    /// When the oldest was begun, if there is any: milliseconds since the Unix epoch.
+    /// When the oldest upload was initiated, in milliseconds since the Unix epoch.
     pub oldest_ms: Option<u64>,
-    /// When this was found out: milliseconds since the Unix epoch.
+    /// When the scan finished, in milliseconds since the Unix epoch.
     pub seen_ms: u64,
 }
 
-/// An upload's row as this node holds it, which may be out of date.
+/// An upload that is unfinished according to this node's row, which may be stale.
 struct Candidate {
     bucket: BucketId,
     key: ObjectKey,
     upload: UploadId,
 }
 
-/// When uploads end by themselves.
+/// The periods that determine when an idle upload is aborted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Periods {
-    /// Nothing was written for so long: the upload is idle.
+pub struct IdlePeriods {
+    /// An upload is idle after this time without a write.
     idle_us: u64,
-    /// A part that begins when the upload's row is older than this writes it again.
+    /// A part that starts when the upload's row is older than this rewrites the row.
     renewed_after_us: u64,
-    /// When the row is older than this, no part is on its way that nobody sees.
+    /// Once the row is older than this, no invisible part can still be in flight.
     settled_after_us: u64,
 }
 
-impl Periods {
-    /// Nothing if uploads never end by themselves.
+impl IdlePeriods {
+    /// Returns `None` if idle uploads are never aborted.
     pub fn of(limits: &Limits) -> Option<Self> {
-        /// One for the clock of the node that writes the part, one for its stamp, one for the clock of the node that looks.
+        /// Clock skew applies three times: to the node that writes the part, to its stamp, and to the node that scans.
         const SKEWS: u64 = 3;
         let idle_us = limits.upload_idle_s.saturating_mul(1_000_000);
         let renewed_after_us = idle_us / 2;
         let part_us = limits.upload_valid_s.saturating_mul(1_000_000);
         let skew_us = limits.clock_skew_max_ms.saturating_mul(1000 * SKEWS);
-        (idle_us > 0).then_some(Periods {
+        (idle_us > 0).then_some(IdlePeriods {
             idle_us,
             renewed_after_us,
             settled_after_us: renewed_after_us.saturating_add(part_us).saturating_add(skew_us),
         })
     }
 
-    /// Has the upload ended whose row and newest part were last written then?
-    pub fn are_over(&self, now_us: u64, row_us: u64, part_us: u64) -> bool {
+    /// Whether an upload has expired, given the times at which its row and its newest part were written.
+    pub fn has_expired(&self, now_us: u64, row_us: u64, part_us: u64) -> bool {
         let age_us = |since_us: u64| now_us.saturating_sub(since_us);
         age_us(row_us.max(part_us)) > self.idle_us && age_us(row_us) > self.settled_after_us
     }
@@ -97,14 +97,14 @@ pub(crate) struct UploadExpiry {
 }
 
 impl UploadExpiry {
-    /// What uploads hold that nobody finished, as far as this node knows; nothing before its first look.
-    pub fn unfinished_uploads(&self) -> Option<UnfinishedUploads> {
+    /// The result of this node's last scan; `None` before the first one has finished.
+    pub(crate) fn unfinished_uploads(&self) -> Option<UnfinishedUploads> {
         *self.unfinished.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Looks at uploads, and ends idle ones, for as long as the node runs.
+    /// Scans uploads and aborts idle ones until the node stops.
     #[boxed]
-    pub async fn run(self: Arc<Self>) {
+    pub(crate) async fn run(self: Arc<Self>) {
         let (env, progress) = (&self.coordinator.env, self.coordinator.worker_progress());
         let clock = &env.clock;
         progress.register(Worker::UploadExpiry);
@@ -115,20 +115,20 @@ impl UploadExpiry {
             self.coordinator.pause_until_reconciled(Worker::UploadExpiry).await;
             self.coordinator.pause_until_date_known(Worker::UploadExpiry).await;
             progress.begin(env, Worker::UploadExpiry, 0);
-            match self.look_at_uploads().await {
-                Ok(seen) => *self.unfinished.lock().unwrap_or_else(PoisonError::into_inner) = Some(seen),
+            match self.scan_uploads().await {
+                Ok(totals) => *self.unfinished.lock().unwrap_or_else(PoisonError::into_inner) = Some(totals),
                 Err(error) => {
                     tracing::warn!(%error, "scan of incomplete multipart uploads failed; retrying in the next run");
                     progress.failed(env, Worker::UploadExpiry, &error);
                 }
             }
             progress.end(env, Worker::UploadExpiry);
-            clock.sleep(Duration::from_secs(LOOK_PAUSE_S)).await;
+            clock.sleep(Duration::from_secs(SCAN_INTERVAL_S)).await;
         }
     }
 
-    async fn look_at_uploads(&self) -> Result<UnfinishedUploads, StoreError> {
-        let mut seen = UnfinishedUploads::default();
+    async fn scan_uploads(&self) -> Result<UnfinishedUploads, StoreError> {
+        let mut totals = UnfinishedUploads::default();
         let known = self.coordinator.layouts().now();
         let me = known.peer.me;
         let newest = known.peer.knowledge.newest();
@@ -137,38 +137,38 @@ impl UploadExpiry {
             partitions.filter(move |partition| layout.holds(me, *partition))
         });
         for partition in held {
-            self.look_at_partition(partition, &mut seen).await?;
+            self.scan_partition(partition, &mut totals).await?;
         }
-        seen.seen_ms = self.coordinator.now_ms();
-        Ok(seen)
+        totals.seen_ms = self.coordinator.now_ms();
+        Ok(totals)
     }
 
     #[boxed]
-    async fn look_at_partition(&self, partition: Partition, seen: &mut UnfinishedUploads) -> Result<(), StoreError> {
+    async fn scan_partition(&self, partition: Partition, totals: &mut UnfinishedUploads) -> Result<(), StoreError> {
         let mut bucket: Option<(BucketId, Option<BucketInfo>)> = None;
         let mut from = Some(UPLOADS.to_vec());
         while let Some(start) = from {
             let (candidates, next) = self.candidates(partition, &start)?;
             for candidate in candidates {
                 let id = candidate.bucket;
-                // They are in the order of their buckets.
+                // Candidates are ordered by bucket, so the last lookup can be reused.
                 let found = match bucket.take().filter(|(last, _)| *last == id) {
                     Some((_, found)) => found,
-                    None => self.bucket_in_use(id).await?,
+                    None => self.existing_bucket(id).await?,
                 };
                 if let Some(found) = &found {
-                    self.look_at_upload(found, &candidate, seen).await?;
+                    self.check_upload(found, &candidate, totals).await?;
                     self.coordinator.worker_progress().step(Worker::UploadExpiry);
                 }
                 bucket = Some((id, found));
             }
-            self.coordinator.rest(1).await;
+            self.coordinator.throttle_steps(1).await;
             from = next;
         }
         Ok(())
     }
 
-    /// Uploads that may be unfinished, of one step of rows, and where the next step begins.
+    /// Reads one step of rows. Returns the uploads that may be unfinished, and the start of the next step.
     fn candidates(&self, partition: Partition, from: &RowKey) -> Result<(Vec<Candidate>, Option<RowKey>), StoreError> {
         let replica = &self.coordinator.replica;
         let Some(epoch) = replica.epoch(partition) else {
@@ -185,22 +185,22 @@ impl UploadExpiry {
         Ok((candidates, range.bound))
     }
 
-    /// The bucket, unless it is deleted: then its uploads are over.
-    async fn bucket_in_use(&self, id: BucketId) -> Result<Option<BucketInfo>, StoreError> {
+    /// The bucket; `None` if it has been deleted, together with its uploads.
+    async fn existing_bucket(&self, id: BucketId) -> Result<Option<BucketInfo>, StoreError> {
         let stored = self.buckets.stored_bucket(id).await?;
         let bucket = stored.map(|stored| stored.row.bucket);
         let in_use = bucket.filter(|bucket| bucket.state != BucketState::Deleted);
         Ok(in_use.as_ref().and_then(info))
     }
 
-    /// Counts an upload if it is unfinished, or ends it if it is idle.
-    async fn look_at_upload(
+    /// Aborts an upload if it is idle, and otherwise counts it if it is unfinished.
+    async fn check_upload(
         &self,
         bucket: &BucketInfo,
         candidate: &Candidate,
-        seen: &mut UnfinishedUploads,
+        totals: &mut UnfinishedUploads,
     ) -> Result<(), StoreError> {
-        self.coordinator.rest(2).await;
+        self.coordinator.throttle_steps(2).await;
         let now_us = self.coordinator.due_us();
         let upload = match self
             .uploads
@@ -211,26 +211,26 @@ impl UploadExpiry {
             Ok(_) | Err(StoreError::NoSuchUpload | StoreError::NoSuchBucket) => return Ok(()),
             Err(error) => return Err(error),
         };
-        // After the row: what was written before that was read, and is not found now, never will be.
+        // The parts are listed after the row was read, so an earlier write that is not found now never will be.
         let (parts, _) = stored_parts(&self.coordinator, candidate.upload, 0, usize::MAX).await?;
         let parts = || parts.values().flatten().map(|part| &part.info);
         let newest_ms = parts().map(|part| part.modified.ms()).max().unwrap_or_default();
-        let periods = Periods::of(&self.coordinator.limits);
+        let periods = IdlePeriods::of(&self.coordinator.limits);
         let part_us = newest_ms.saturating_mul(1000);
-        let is_idle = periods.is_some_and(|periods| periods.are_over(now_us, upload.written_us, part_us));
-        if is_idle && self.coordinator.allows_deletion() && self.end_idle(bucket, &candidate.key, &upload).await {
+        let is_idle = periods.is_some_and(|periods| periods.has_expired(now_us, upload.written_us, part_us));
+        if is_idle && self.coordinator.allows_deletion() && self.abort_idle(bucket, &candidate.key, &upload).await {
             return Ok(());
         }
-        seen.count += 1;
-        seen.bytes += parts().map(|part| part.size).sum::<u64>();
-        let began_ms = upload.row.initiated_ms;
-        seen.oldest_ms = Some(seen.oldest_ms.map_or(began_ms, |oldest| oldest.min(began_ms)));
+        totals.count += 1;
+        totals.bytes += parts().map(|part| part.size).sum::<u64>();
+        let started_ms = upload.row.initiated_ms;
+        totals.oldest_ms = Some(totals.oldest_ms.map_or(started_ms, |oldest| oldest.min(started_ms)));
         Ok(())
     }
 
-    /// Gives an idle upload up; says whether it is over. If somebody touched it meanwhile, it is not.
-    async fn end_idle(&self, bucket: &BucketInfo, key: &ObjectKey, upload: &StoredUpload) -> bool {
-        match self.uploads.give_up(bucket, key, upload).await {
+    /// Aborts an idle upload, and returns whether it is gone. The abort fails if the row has changed since it was read.
+    async fn abort_idle(&self, bucket: &BucketInfo, key: &ObjectKey, upload: &StoredUpload) -> bool {
+        match self.uploads.abort_stored(bucket, key, upload).await {
             Ok(()) => {
                 let (bucket, key) = (bucket.name.as_str(), key.as_str());
                 tracing::info!(
@@ -255,19 +255,22 @@ impl UploadExpiry {
 }
 
 impl Uploads {
-    /// Before a part is written: writes the upload's row again if it is old, so that nobody takes the upload for idle while
-    /// the part is on its way. If that cannot be done, the part is written all the same.
+    /// Rewrites an old upload row before a part is stored, so that the upload does not appear idle while the part is in
+    /// flight. If the rewrite fails, the part is still stored.
     pub(crate) async fn renew(&self, upload: &StoredUpload) -> Result<(), StoreError> {
         let age_us = self.coordinator.creation_us().saturating_sub(upload.written_us);
-        let periods = Periods::of(&self.coordinator.limits);
+        let periods = IdlePeriods::of(&self.coordinator.limits);
         if periods.is_none_or(|periods| age_us <= periods.renewed_after_us) {
             return Ok(());
         }
-        let (op, swap) = (self.coordinator.fresh_op(), upload.moved_to(upload.row.state.clone()));
-        // Seldom needed: its state is not to lie in that of every part.
+        let (op, swap) = (
+            self.coordinator.fresh_op(),
+            upload.swap_to_state(upload.row.state.clone()),
+        );
+        // This is rare, so the future is boxed to keep other parts from carrying its state.
         let swapping = Box::pin(self.coordinator.swap(&upload.target, op, swap, u64::MAX));
         match swapping.await {
-            // Another part wrote it, or the upload takes no parts any more.
+            // Either another part has renewed the row, or the upload no longer accepts parts.
             Ok(Swapped::Refused(current)) => match current.as_ref().and_then(upload_in) {
                 Some(current) if current.state == UploadState::Open => Ok(()),
                 Some(_) | None => Err(StoreError::NoSuchUpload),

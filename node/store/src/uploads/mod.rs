@@ -1,4 +1,7 @@
-//! Multipart uploads: begin, store parts, list them, abort.
+//! Multipart uploads: creating and aborting them, and storing and listing their parts.
+//!
+//! An upload's row is in the index of its bucket, and changes state only by compare-and-swap. Each write of a part is a
+//! separate immutable row in the upload's own partition.
 
 pub mod assembly;
 pub(crate) mod complete;
@@ -26,33 +29,33 @@ use trellis_spec::row::{
 };
 use trellis_spec::stamp::Stamp;
 
-use crate::body::ingest::{Ingested, Owner, ingest};
+use crate::body::ingest::{Owner, StoredBody, ingest};
 use crate::body::parts::{StoredPart, newest, parts_between, stored_parts};
 use crate::buckets::Buckets;
-use crate::buckets::gate::BehindGate;
+use crate::buckets::gate::BucketStatus;
 use crate::buckets::quota::Quotas;
 use crate::commit::Committer;
 use crate::common::ids::{upload_id, upload_text};
 use crate::common::index::BucketIndex;
 use crate::common::support::{CoordinatorExt, deadline_for};
-use crate::encryption::secrets::EncryptionKeys;
+use crate::encryption::keyring::EncryptionKeys;
 use crate::object::attributes;
 use crate::object::envelope::{Envelopes, Sealing, open_checksums, part_stream};
 use crate::{read_failed, write_failed};
 
-/// An upload's row and how it got there.
+/// An upload's row, with its address and the operation that wrote it.
 pub struct StoredUpload {
     pub id: RowUploadId,
     pub target: Target,
     pub row: Upload,
     pub op: OpId,
-    /// When the row was written, in microseconds of its writer's clock. Nothing is ordered by it.
+    /// When the row was written, in microseconds by the writer's clock. Never used for ordering.
     pub(crate) written_us: u64,
 }
 
 impl StoredUpload {
-    /// The move to another state, if the row is still this one.
-    pub(crate) fn moved_to(&self, state: UploadState) -> Swap {
+    /// The swap that changes the upload's state, if its row has not changed since it was read.
+    pub(crate) fn swap_to_state(&self, state: UploadState) -> Swap {
         let row = Upload {
             state,
             ..self.row.clone()
@@ -64,12 +67,12 @@ impl StoredUpload {
     }
 }
 
-/// What became of a completion that was begun and not ended.
+/// The final outcome of an interrupted completion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Outlived {
-    /// It writes nothing any more, and what it may have written is gone.
+pub(crate) enum FenceOutcome {
+    /// The completion can no longer take effect, and any object that it wrote is gone.
     Void,
-    /// Its object is there.
+    /// The completion's object exists.
     Written,
 }
 
@@ -84,9 +87,9 @@ pub struct Uploads {
 }
 
 impl Uploads {
-    /// Begins an upload.
+    /// Creates a multipart upload.
     #[boxed]
-    pub(crate) async fn begin_upload(
+    pub(crate) async fn create_upload(
         &self,
         origin: &Origin,
         bucket: &BucketInfo,
@@ -96,7 +99,7 @@ impl Uploads {
         self.encryption_keys.admit_encrypted(&new.metadata).await?;
         let id = RowUploadId(self.coordinator.env.random_id());
         let mut headers = attributes::to_headers(&new.metadata);
-        attributes::put_agreement(&mut headers, new.checksum);
+        attributes::put_upload_checksum(&mut headers, new.checksum);
         let initiator = origin.caller.as_str().to_owned();
         let upload = Upload {
             initiated_ms: self.coordinator.creation_ms(),
@@ -107,22 +110,22 @@ impl Uploads {
         };
         let target = BucketIndex::of(bucket).upload(key, id);
         let content = Content::Value(upload_row(upload));
-        let began = self.coordinator.stamp(Stamp::ZERO);
+        let started = self.coordinator.stamp(Stamp::ZERO);
         match self
             .coordinator
             .write(&target, self.coordinator.fresh_op(), content, u64::MAX)
             .await
         {
             Ok(_) => Ok(upload_text(id)),
-            Err(ClusterError::Gated) => match self.buckets.look_behind_gate(bucket).await? {
-                BehindGate::Gone => Err(self.buckets.gone_with(bucket, &target, began).await),
-                BehindGate::Open => Err(StoreError::OutcomeUnknown),
+            Err(ClusterError::Gated) => match self.buckets.resolve_closed_gate(bucket).await? {
+                BucketStatus::Deleted => Err(self.buckets.deleted_write_error(bucket, &target, started).await),
+                BucketStatus::Active => Err(StoreError::OutcomeUnknown),
             },
             Err(error) => Err(write_failed(error)),
         }
     }
 
-    /// The upload's row as a quorum knows it.
+    /// Reads the upload's row from a quorum.
     pub async fn stored_upload(
         &self,
         bucket: &BucketInfo,
@@ -132,7 +135,7 @@ impl Uploads {
         let target = BucketIndex::of(bucket).upload(key, id);
         let found = match self.coordinator.read(&target, Fetch::Head).await {
             Ok(found) => found,
-            Err(ClusterError::Gated) => return Err(self.buckets.kept_out(bucket).await),
+            Err(ClusterError::Gated) => return Err(self.buckets.closed_gate_error(bucket).await),
             Err(error) => return Err(read_failed(error)),
         };
         self.buckets.check_gate(bucket, found.gate).await?;
@@ -161,7 +164,7 @@ impl Uploads {
         Ok(attributes::to_metadata(&stored.row.headers))
     }
 
-    /// Stores a part: an immutable row of its own. The newest of a number counts.
+    /// Stores a part as a new immutable row. The newest row with a given part number takes precedence.
     #[boxed]
     pub(crate) async fn store_part(
         &self,
@@ -193,7 +196,7 @@ impl Uploads {
         let row = Address::part(upload.id, part.number, op);
         let until_us = deadline_for(&self.coordinator, &row, body.announced_size()).await?;
         let owner = Owner { row, version, until_us };
-        let (Ingested { body, digests }, ()) =
+        let (StoredBody { body, digests }, ()) =
             try_join(ingest(&self.coordinator, &owner, body), self.renew(&upload)).await?;
         let info = PartInfo::new(
             part.number,
@@ -242,7 +245,7 @@ impl Uploads {
     ) -> Result<PartPage, StoreError> {
         let id = upload_id(upload).ok_or(StoreError::NoSuchUpload)?;
         let (parts, rest) = stored_parts(&self.coordinator, id, after, limit).await?;
-        // Afterwards: parts go with their upload, and some may have gone before they were read.
+        // The row is read after the parts, because some of them may already have been collected with their upload.
         let stored = self.stored_upload(bucket, key, id).await?;
         if !is_unfinished(&stored.row) {
             return Err(StoreError::NoSuchUpload);
@@ -286,7 +289,7 @@ impl Uploads {
         Ok(info)
     }
 
-    /// Gives an upload up.
+    /// Aborts an upload.
     #[boxed]
     pub(crate) async fn abort(
         &self,
@@ -296,11 +299,11 @@ impl Uploads {
     ) -> Result<(), StoreError> {
         let id = upload_id(upload).ok_or(StoreError::NoSuchUpload)?;
         let stored = self.stored_upload(bucket, key, id).await?;
-        self.give_up(bucket, key, &stored).await
+        self.abort_stored(bucket, key, &stored).await
     }
 
-    /// Gives an upload up if its row is still as it was read.
-    pub(crate) async fn give_up(
+    /// Aborts an upload if its row has not changed since it was read.
+    pub(crate) async fn abort_stored(
         &self,
         bucket: &BucketInfo,
         key: &ObjectKey,
@@ -308,19 +311,21 @@ impl Uploads {
     ) -> Result<(), StoreError> {
         match &stored.row.state {
             UploadState::Open => {}
-            UploadState::Completing(completion) => match self.outlive(bucket, key, stored, completion).await? {
-                Outlived::Void => {}
-                // Nobody else may ever say so, and the upload would fill its bucket for good.
-                Outlived::Written => {
-                    let state = UploadState::Completed(completion.clone());
-                    self.move_upload(stored, self.coordinator.fresh_op(), state).await?;
-                    return Err(StoreError::NoSuchUpload);
+            UploadState::Completing(completion) => {
+                match self.fence_completion(bucket, key, stored, completion).await? {
+                    FenceOutcome::Void => {}
+                    // No other request may ever record this, and the upload would then block its bucket permanently.
+                    FenceOutcome::Written => {
+                        let state = UploadState::Completed(completion.clone());
+                        self.change_state(stored, self.coordinator.fresh_op(), state).await?;
+                        return Err(StoreError::NoSuchUpload);
+                    }
                 }
-            },
+            }
             UploadState::Completed(_) | UploadState::Aborted => return Err(StoreError::NoSuchUpload),
         }
         match self
-            .move_upload(stored, self.coordinator.fresh_op(), UploadState::Aborted)
+            .change_state(stored, self.coordinator.fresh_op(), UploadState::Aborted)
             .await?
         {
             Some(_) => Ok(()),
@@ -328,15 +333,15 @@ impl Uploads {
         }
     }
 
-    /// Makes sure that a completion which somebody began and did not end writes nothing any more. Until its time is over
-    /// it may still be at work.
-    pub(crate) async fn outlive(
+    /// Ensures that an interrupted completion has either taken effect or never will. Fails with
+    /// [`StoreError::SlowDown`] before its deadline, because it may still be in progress.
+    pub(crate) async fn fence_completion(
         &self,
         bucket: &BucketInfo,
         key: &ObjectKey,
         upload: &StoredUpload,
         completion: &Completion,
-    ) -> Result<Outlived, StoreError> {
+    ) -> Result<FenceOutcome, StoreError> {
         let skew_us = self.coordinator.limits.clock_skew_max_ms.saturating_mul(1000);
         let object = BucketIndex::of(bucket).object(key).address;
         // Nothing can wait for a deadline that is far in the future. The inquiry is safe at any time.
@@ -344,31 +349,31 @@ impl Uploads {
         if self.coordinator.due_us() <= completion.until.saturating_add(skew_us) && !is_far_ahead {
             return Err(StoreError::SlowDown);
         }
-        // A promise of a majority would not do: a value that a minority accepted before it is found by a later read, and
-        // carried on. So the row is settled above every stamp under which the upload's object was ever proposed.
+        // A promise from a majority is not enough: a later read could find and adopt a value that a minority accepted
+        // earlier. The row is therefore settled above every stamp under which the upload's object was ever proposed.
         let until = completion.until.max(upload.row.until);
         let version = VersionId(upload.id.0);
         if upload.row.is_versioned() {
             let log = BucketIndex::of(bucket).versioned(key).attempt_log(version);
-            if self.outlive_log(&log, version, until).await? == Outlived::Written {
-                return Ok(Outlived::Written);
+            if self.fence_attempt_log(&log, version, until).await? == FenceOutcome::Written {
+                return Ok(FenceOutcome::Written);
             }
         }
         match self.coordinator.inquire(&object, version, until).await {
-            Finding::Dead(_) => Ok(Outlived::Void),
-            Finding::Alive(_) => Ok(Outlived::Written),
+            Finding::Dead(_) => Ok(FenceOutcome::Void),
+            Finding::Alive(_) => Ok(FenceOutcome::Written),
             Finding::Unreached => Err(StoreError::SlowDown),
         }
     }
 
-    /// Moves an upload's row on, if it is still the one that was read; the operation that made the new one if so.
-    pub async fn move_upload(
+    /// Changes an upload's state if its row has not changed since it was read. Returns `op` on success.
+    pub async fn change_state(
         &self,
         upload: &StoredUpload,
         op: OpId,
         state: UploadState,
     ) -> Result<Option<OpId>, StoreError> {
-        let swap = upload.moved_to(state);
+        let swap = upload.swap_to_state(state);
         match self.coordinator.swap(&upload.target, op, swap, u64::MAX).await {
             Ok(Swapped::Written(_)) => Ok(Some(op)),
             Ok(Swapped::Refused(_)) => Ok(None),
@@ -385,7 +390,7 @@ fn upload_row(upload: Upload) -> Row {
     }
 }
 
-/// Was it neither completed nor given up?
+/// Whether the upload is neither completed nor aborted.
 pub(crate) fn is_unfinished(upload: &Upload) -> bool {
     match upload.state {
         UploadState::Open | UploadState::Completing(_) => true,
@@ -393,13 +398,13 @@ pub(crate) fn is_unfinished(upload: &Upload) -> bool {
     }
 }
 
-/// An upload as `trellis-s3api` sees it.
+/// Converts an upload's row to its description for clients.
 pub(crate) fn upload_info(key: &ObjectKey, upload: &StoredUpload) -> UploadInfo {
     UploadInfo {
         key: key.clone(),
         id: upload_text(upload.id),
         initiated: Timestamp::from_ms(upload.row.initiated_ms),
-        checksum: attributes::agreement(&upload.row.headers),
+        checksum: attributes::upload_checksum(&upload.row.headers),
         storage_class: attributes::storage_class(&upload.row.headers),
         initiator: Some(AccessKey(upload.row.initiator.clone())),
         owner: owner_of(&attributes::to_metadata(&upload.row.headers)),

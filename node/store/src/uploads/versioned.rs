@@ -1,10 +1,11 @@
 //! Completes multipart uploads in a versioned bucket.
 //!
-//! All tries to complete an upload must create one version. Each try therefore decides the earlier attempts in the upload's
-//! [attempt log](trellis_spec::version::attempts) first, and appends to the log only if no other try has done so since.
+//! All requests to complete an upload must together create one version. Each therefore first decides the earlier
+//! attempts in the upload's [attempt log](trellis_spec::version::attempts), and appends to the log only if no other
+//! request has done so since.
 
 use futures_util::future::try_join;
-use trellis_cluster::{Contention, Examined, KeyCommand, LogUse, Target};
+use trellis_cluster::{Contention, KeyCommand, LogUse, LogVerdict, Target};
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::ObjectKey;
@@ -14,14 +15,14 @@ use trellis_spec::register::{Accepted, Fetch};
 use trellis_spec::row::{self, Address, Completion, Row};
 use trellis_spec::version::VersionId;
 
-use super::{Outlived, Uploads};
-use crate::commit::version::{Added, VersionCommit};
+use super::{FenceOutcome, Uploads};
+use crate::commit::version::{AddResult, VersionCommit};
 use crate::common::cause::ChangeCause;
 use crate::common::index::BucketIndex;
 use crate::read_failed;
 
-/// The result of all earlier tries.
-pub(super) enum Earlier {
+/// The outcome of all earlier attempts to complete an upload.
+pub(super) enum EarlierAttempts {
     /// One of them created this version.
     Stored(VersionId),
     /// None has created a version that still exists, and none can. This is the log, if there is one.
@@ -29,22 +30,23 @@ pub(super) enum Earlier {
 }
 
 impl Uploads {
-    /// Adds the upload's version, unless an earlier try has done so.
+    /// Adds the upload's version, unless an earlier attempt has done so.
     pub(super) async fn add_completed_version(
         &self,
         bucket: &BucketInfo,
         key: &ObjectKey,
         completion: &Completion,
         condition: &WriteCondition,
-    ) -> Result<Added, StoreError> {
+    ) -> Result<AddResult, StoreError> {
         let object = completion.object.version;
-        // A later try acknowledges any attempt that it finds stored, even a rejected one. Reading the current version
-        // advances this node's clock, so that no attempt is older than a version that was acknowledged before this try.
+        // A later request acknowledges any attempt that it finds stored, even a rejected one. Reading the current
+        // version advances this node's clock, so that no attempt is older than a version that was acknowledged before
+        // this request.
         let current = self.committer.versions.run(bucket, key, KeyCommand::Get(Fetch::Head));
-        let (earlier, _) = try_join(self.earlier_tries(bucket, key, object), current).await?;
+        let (earlier, _) = try_join(self.earlier_attempts(bucket, key, object), current).await?;
         let log = match earlier {
-            Earlier::Stored(id) => return Ok(Added::Version(id)),
-            Earlier::Void(log) => log,
+            EarlierAttempts::Stored(id) => return Ok(AddResult::Version(id)),
+            EarlierAttempts::Void(log) => log,
         };
         let commit = VersionCommit {
             bucket,
@@ -59,40 +61,41 @@ impl Uploads {
         self.committer.add_version(commit).await
     }
 
-    pub(super) async fn earlier_tries(
+    pub(super) async fn earlier_attempts(
         &self,
         bucket: &BucketInfo,
         key: &ObjectKey,
         object: row::VersionId,
-    ) -> Result<Earlier, StoreError> {
+    ) -> Result<EarlierAttempts, StoreError> {
         let address = BucketIndex::of(bucket).versioned(key).attempt_log(object);
         let found = self.coordinator.read(&Target::of(address.clone()), Fetch::Head).await;
         let found = found.map_err(read_failed)?;
         let Some(log) = found.live().and_then(Row::attempt_log) else {
-            return Ok(Earlier::Void(found.accepted));
+            return Ok(EarlierAttempts::Void(found.accepted));
         };
         match self
             .coordinator
             .examine_attempts(&address, log, Contention::Expected)
             .await
         {
-            Examined::Stored(version) => Ok(Earlier::Stored(version.id)),
-            Examined::Dead(_) => Ok(Earlier::Void(found.accepted)),
-            Examined::Undecided => Err(StoreError::OutcomeUnknown),
+            LogVerdict::Stored(version) => Ok(EarlierAttempts::Stored(version.id)),
+            LogVerdict::Dead(_) => Ok(EarlierAttempts::Void(found.accepted)),
+            LogVerdict::Undecided => Err(StoreError::OutcomeUnknown),
         }
     }
 
-    /// Ensures that no completion that the attempt log at `address` records, or could record until `until_us`, takes effect later.
-    pub(super) async fn outlive_log(
+    /// Ensures that no completion that the attempt log at `address` records, or could record until `until_us`, takes
+    /// effect later.
+    pub(super) async fn fence_attempt_log(
         &self,
         address: &Address,
         object: row::VersionId,
         until_us: u64,
-    ) -> Result<Outlived, StoreError> {
+    ) -> Result<FenceOutcome, StoreError> {
         // If the log is live, the first pass removes it and the second one proves that it stays absent.
         for _ in 0..2 {
             let held = match self.coordinator.inquire(address, object, until_us).await {
-                Finding::Dead(_) => return Ok(Outlived::Void),
+                Finding::Dead(_) => return Ok(FenceOutcome::Void),
                 Finding::Alive(held) => held,
                 Finding::Unreached => break,
             };
@@ -104,9 +107,9 @@ impl Uploads {
                 .examine_attempts(address, log, Contention::Expected)
                 .await
             {
-                Examined::Stored(_) => return Ok(Outlived::Written),
-                Examined::Dead(proofs) => self.coordinator.remove_attempt_log(address, &held, &proofs).await,
-                Examined::Undecided => break,
+                LogVerdict::Stored(_) => return Ok(FenceOutcome::Written),
+                LogVerdict::Dead(proofs) => self.coordinator.remove_attempt_log(address, &held, &proofs).await,
+                LogVerdict::Undecided => break,
             };
         }
         Err(StoreError::SlowDown)

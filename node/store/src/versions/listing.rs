@@ -17,7 +17,7 @@ use trellis_spec::version::{Version, VersionId, Window};
 use super::Versions;
 use super::convert::{client_id, modified, stored_id};
 use crate::common::index::BucketIndex;
-use crate::listing::scan::{SCAN_LEAST_ROWS, just_after, listed_object};
+use crate::listing::scan::{SCAN_MIN_ROWS, just_after, listed_object};
 use crate::read_failed;
 
 impl Versions {
@@ -30,7 +30,7 @@ impl Versions {
         etags: &EtagKey,
     ) -> Result<ObjectPage, StoreError> {
         let (gate, limit) = (self.state(bucket).await?.gate, scan.limit.max(1));
-        let range = BucketIndex::of(bucket).keys(gate, &scan.prefix, first_key(&scan.from), limit.max(SCAN_LEAST_ROWS));
+        let range = BucketIndex::of(bucket).keys(gate, &scan.prefix, first_key(&scan.from), limit.max(SCAN_MIN_ROWS));
         let page = self.coordinator.list_current(&range).await.map_err(read_failed)?;
         self.buckets.check_gate(bucket, page.gate).await?;
 
@@ -63,7 +63,7 @@ impl Versions {
     ) -> Result<VersionPage, StoreError> {
         let (from, below) = self.start_of(bucket, scan).await?;
         let (gate, limit) = (self.state(bucket).await?.gate, scan.limit.max(1));
-        let range = BucketIndex::of(bucket).keys(gate, &scan.prefix, from, limit.max(SCAN_LEAST_ROWS));
+        let range = BucketIndex::of(bucket).keys(gate, &scan.prefix, from, limit.max(SCAN_MIN_ROWS));
         let page = self
             .coordinator
             .list_versions(&range, below)
@@ -141,8 +141,8 @@ fn listed_version(
 ) -> ListedVersion {
     let object = version.body.object().cloned();
     let mut modified = modified(&version, |summary| summary.modified_ms);
-    // The time of a delete marker is that of its stamp, which follows the fastest clock in the cluster. Clients merge markers and
-    // versions by time, and would treat a key that was deleted and then rewritten as deleted.
+    // The time of a delete marker is that of its stamp, which follows the fastest clock in the cluster. Clients merge
+    // markers and versions by time, and would treat a key that was deleted and then rewritten as deleted.
     if let (None, Some(newer)) = (&object, newer) {
         modified = modified.min(Timestamp::from_ms(newer.ms().saturating_sub(1)));
     }

@@ -1,6 +1,6 @@
 //! Versions: reads and changes of the keys of a versioned bucket ([`trellis_spec::version`]).
 //!
-//! New versions are written by [`Committer`](crate::commit::Committer), like all other objects.
+//! New versions are written by `Committer`, like all other objects.
 
 pub mod convert;
 mod listing;
@@ -21,14 +21,14 @@ use trellis_spec::stamp::Stamp;
 use trellis_spec::version::{RowId, Version, VersionId, Window};
 
 use crate::buckets::Buckets;
-use crate::buckets::gate::BehindGate;
+use crate::buckets::gate::BucketStatus;
 use crate::buckets::versioning::VersionedBucket;
 use crate::common::index::BucketIndex;
 use crate::common::support::require_writable;
 use crate::write_failed;
 
-/// How often a request is sent after a gate rejected it and the bucket turned out to be in use.
-pub(crate) const GATE_TRIES: usize = 3;
+/// The maximum number of attempts of a request that a gate rejects although the bucket turns out to be active.
+pub(crate) const GATE_ATTEMPTS: usize = 3;
 /// The number of version rows that a search reads in one request.
 const WINDOW_ROWS: u32 = 256;
 /// The number of keys that are reconciled in the background. Beyond it, requests wait for their own reconciliation.
@@ -77,7 +77,7 @@ impl Versions {
         Ok(outcome)
     }
 
-    /// The same with options. Also returns the last stamp that the operation used.
+    /// Like [`Self::run`], with options. Also returns the last stamp that the operation used.
     pub(crate) async fn run_with(
         &self,
         bucket: &BucketInfo,
@@ -90,7 +90,7 @@ impl Versions {
         Ok((result.outcome.map_err(write_failed)?, result.stamp))
     }
 
-    /// Repeats a command that a gate rejected if the bucket turns out to be in use.
+    /// Runs a command, and retries it if a gate rejects it and the bucket turns out to be active.
     async fn run_past_gate(
         &self,
         bucket: &BucketInfo,
@@ -98,7 +98,7 @@ impl Versions {
         command: KeyCommand,
         options: impl Fn() -> KeyOptions<'static>,
     ) -> Result<KeyResult, StoreError> {
-        for _ in 0..GATE_TRIES {
+        for _ in 0..GATE_ATTEMPTS {
             let target = target(bucket, key, self.state(bucket).await?);
             let result = self.coordinator.run_key(&target, command.clone(), options()).await;
             match result.outcome {
@@ -106,9 +106,9 @@ impl Versions {
                     self.buckets.check_gate(bucket, result.gate).await?;
                     return Ok(result);
                 }
-                Err(ClusterError::Gated) => match Box::pin(self.buckets.look_behind_gate(bucket)).await? {
-                    BehindGate::Gone => return Err(self.buckets.kept_out(bucket).await),
-                    BehindGate::Open => {}
+                Err(ClusterError::Gated) => match Box::pin(self.buckets.resolve_closed_gate(bucket)).await? {
+                    BucketStatus::Deleted => return Err(self.buckets.closed_gate_error(bucket).await),
+                    BucketStatus::Active => {}
                 },
                 Err(error) => return Err(write_failed(error)),
             }
@@ -127,7 +127,7 @@ impl Versions {
         Ok(self.find_chosen(bucket, key, id, fetch).await?.0)
     }
 
-    /// The same, with the row and the ballot of the current version if a quorum agreed on them.
+    /// Like [`Self::find`], but also returns the row and the ballot of the current version if a quorum agreed on them.
     pub(crate) async fn find_chosen(
         &self,
         bucket: &BucketInfo,
@@ -142,10 +142,11 @@ impl Versions {
         };
 
         match version {
-            // Only a legacy object can lack its body, if the replicas that were asked for it did not respond.
+            // Only a legacy object can be missing its body, if the replicas from which it was requested did not
+            // respond.
             Some(head) if fetch == Fetch::Full && !head.is_whole() && id.is_none() => {
                 match Box::pin(self.find_chosen(bucket, key, Some(head.id), fetch)).await?.0 {
-                    Some(whole) if whole.is_legacy() => Ok((Some(whole), None)),
+                    Some(full) if full.is_legacy() => Ok((Some(full), None)),
                     // It has been deleted or replaced since.
                     Some(_) | None => Box::pin(self.find_chosen(bucket, key, None, fetch)).await,
                 }
@@ -212,8 +213,8 @@ impl Versions {
         }
     }
 
-    /// Updates the current row of a key in the background after one of its versions was changed or deleted. Otherwise, the next
-    /// reader would have to, and the current row would keep a copy of a deleted inline body.
+    /// Updates the current row of a key in the background after one of its versions was changed or deleted. Otherwise,
+    /// the next reader would have to, and the current row would keep a copy of a deleted inline body.
     pub(crate) async fn reconcile_later(self: &Arc<Self>, bucket: &BucketInfo, key: &ObjectKey) {
         let Ok(state) = self.state(bucket).await else { return };
         let target = target(bucket, key, state);

@@ -1,4 +1,4 @@
-//! What the tests of `cluster` and of `store` begin with.
+//! Fixtures that the tests in `cluster` and `store` share.
 
 use futures_util::TryStreamExt;
 use trellis_s3api::bucket::{AccessKey, BucketInfo};
@@ -23,10 +23,10 @@ pub(crate) fn key(name: &str) -> ObjectKey {
     ObjectKey::parse(name).unwrap()
 }
 
-/// The whole body of an object.
+/// Reads the entire body of an object.
 pub(crate) async fn get(store: &ClusterStore, bucket: &BucketInfo, name: &str) -> Result<Vec<u8>, StoreError> {
     let reader = store.get_object(bucket, &key(name)).await?;
     let size = reader.info().size;
-    let pieces: Vec<_> = reader.read(0..size).try_collect().await?;
-    Ok(pieces.concat())
+    let chunks: Vec<_> = reader.read(0..size).try_collect().await?;
+    Ok(chunks.concat())
 }

@@ -1,5 +1,5 @@
-//! Tests of whole clusters in simulated time, and the unit tests of the store. They are outside the library, so that the
-//! library is compiled only once.
+//! Tests of complete clusters in simulated time, and the unit tests of the store. They are outside the library, so that
+//! the library is compiled only once.
 
 #![expect(clippy::unwrap_used, reason = "test helpers fail like tests")]
 

@@ -41,9 +41,9 @@ fn every_development_node_serves_the_same_items() {
 fn generated_node_serves_k2v_and_counts_its_requests() {
     let (home, first) = (tempfile::tempdir().unwrap(), free_ports(4));
     let [s3, k2v, metrics] = [0, 2, 3].map(|offset| format!("127.0.0.1:{}", first + offset));
-    let folder = text(home.path());
+    let dir = text(home.path());
     ok(&[
-        "config", "generate", "--nodes", "1", "--folder", folder, "--s3", &s3, "--k2v", &k2v,
+        "config", "generate", "--nodes", "1", "--folder", dir, "--s3", &s3, "--k2v", &k2v,
     ]);
     let url = format!("http://{k2v}");
     assert_eq!(endpoints(home.path()), [url.as_str()]);

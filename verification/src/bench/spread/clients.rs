@@ -12,7 +12,7 @@ use tokio::sync::{RwLock, RwLockWriteGuard};
 use super::Keys;
 use crate::bench::load::body;
 use crate::bench::system::{BUCKET, System};
-use crate::bench::times::Times;
+use crate::bench::times::Latencies;
 use crate::clock::Clock;
 use crate::history::{Entry, Outcome};
 use crate::s3client::transport::page;
@@ -40,7 +40,7 @@ pub(super) struct Clients {
     sorted: Vec<usize>,
     /// One lock per node, which requests share and a restart holds exclusively.
     nodes: Vec<RwLock<()>>,
-    times: RefCell<Times>,
+    times: RefCell<Latencies>,
     failures: Cell<u64>,
 }
 
@@ -86,8 +86,8 @@ impl Clients {
     }
 
     /// The latencies of the requests since the previous call.
-    pub(super) fn take_times(&self) -> Times {
-        Times::of_all([self.times.take()])
+    pub(super) fn take_times(&self) -> Latencies {
+        Latencies::of_all([self.times.take()])
     }
 
     /// Waits for the requests in flight on a node, and keeps others away from it until the guard is dropped.
@@ -158,7 +158,7 @@ impl Clients {
         self.sorted[first..].iter().map(|number| &self.objects[*number])
     }
 
-    #[expect(clippy::print_stderr, reason = "this is a program for people")]
+    #[expect(clippy::print_stderr, reason = "this is the command's output")]
     fn fail(&self, message: &str) {
         if self.failures.replace(self.failures.get() + 1) < PRINTED_FAILURES_MAX {
             eprintln!("{message}");

@@ -11,9 +11,9 @@ use std::time::Duration;
 use trellis_node::cluster::Limits;
 
 use super::system::System;
-use super::times::Times;
+use super::times::Latencies;
 use crate::clock::Clock;
-use crate::cluster::{Cluster, Fittings, Launch, Shape};
+use crate::cluster::{Cluster, Harness, Launch, Shape};
 use clients::Clients;
 
 /// All nodes have the same capacity, and therefore the same share.
@@ -66,7 +66,7 @@ enum Keys {
 
 impl Spread {
     /// Prints the results of each phase as it finishes.
-    #[expect(clippy::print_stdout, reason = "this is a program for people")]
+    #[expect(clippy::print_stdout, reason = "this is the command's output")]
     pub async fn run(&self) -> Result<(), Box<dyn Error>> {
         let temporary = tempfile::tempdir()?;
         let mut cluster = self.start(self.folder.as_deref().unwrap_or(temporary.path())).await?;
@@ -129,10 +129,10 @@ impl Spread {
             return Err(format!("{} exists; remove it, or choose another --folder", folder.display()).into());
         }
         std::fs::create_dir_all(&folder)?;
-        let mut fittings = Fittings::default();
+        let mut harness = Harness::default();
         match self.upgrade_from {
-            Some(_) => fittings.other_binary = Some(self.binary.clone()),
-            None => fittings.settings = self.settings(),
+            Some(_) => harness.other_binary = Some(self.binary.clone()),
+            None => harness.settings = self.settings(),
         }
         let launch = Launch {
             binary: self.upgrade_from.as_ref().unwrap_or(&self.binary).clone(),
@@ -140,7 +140,7 @@ impl Spread {
             nodes: NODES,
             shape: Shape::Servers,
             trace: None,
-            fittings,
+            harness,
         };
         launch.generate_in_zones(ZONES)?;
         Ok(Cluster::start(&launch).await?)
@@ -161,7 +161,7 @@ impl Spread {
     }
 
     /// Stops the nodes, prints what each stores, and returns a message for each that is too far from its share.
-    #[expect(clippy::print_stdout, reason = "this is a program for people")]
+    #[expect(clippy::print_stdout, reason = "this is the command's output")]
     async fn measure(&self, cluster: &mut Cluster) -> Result<Vec<String>, Box<dyn Error>> {
         for member in 0..cluster.len() {
             cluster.stop(member).await?;
@@ -185,7 +185,7 @@ impl Spread {
     }
 }
 
-fn summary(times: &Times) -> String {
+fn summary(times: &Latencies) -> String {
     let [median, p99, max] = [50, 99, 100].map(|percent| times.percentile_ms(percent).unwrap_or(f64::NAN));
     let (served, failed) = (times.count(), times.failed);
     format!("{served} requests served (median {median:.1} ms, p99 {p99:.1} ms, max {max:.0} ms), {failed} failed")

@@ -1,11 +1,11 @@
-//! The exact checker against its twin.
+//! Compares the exact checker with the brute-force reference.
 
 use proptest::prelude::*;
 
 use super::*;
 use crate::history::brute;
 
-/// A step with at most one odd value, small enough for the twin.
+/// An arbitrary step over three values, small enough for the brute-force checker.
 fn step() -> impl Strategy<Value = Step> {
     let state = prop_oneof![Just(State::Absent), (0_u32..3).prop_map(State::Value)];
     let guard = prop_oneof![
@@ -28,8 +28,9 @@ fn step() -> impl Strategy<Value = Step> {
     })
 }
 
-/// Histories of a real register: effects at points in time, intervals drawn around them, at most one answer forged.
-fn grown() -> impl Strategy<Value = Vec<Step>> {
+/// Histories of a correct register: each effect has a point in time and a random interval around it. At most one
+/// response is forged.
+fn register_history() -> impl Strategy<Value = Vec<Step>> {
     let one = (0_u64..25, 0_u64..25, 0..8, 0_u32..8, 0..6);
     (
         proptest::collection::vec(one, 1..9),
@@ -91,21 +92,24 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 20_000, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn agrees_with_its_twin_on_anything(steps in proptest::collection::vec(step(), 0..8)) {
+    fn agrees_with_brute_force_on_arbitrary_steps(steps in proptest::collection::vec(step(), 0..8)) {
         agree(&steps)?;
     }
 
     #[test]
-    fn agrees_with_its_twin_on_what_a_register_would_say(steps in grown()) {
+    fn agrees_with_brute_force_on_register_histories(steps in register_history()) {
         agree(&steps)?;
     }
 }
 
-/// Both verdicts must come up often, or the two properties above say little.
+/// Both verdicts must be frequent, or the two properties above would test little.
 #[test]
-fn the_generators_make_good_and_bad_histories() {
+fn generators_produce_valid_and_invalid_histories() {
     let mut runner = proptest::test_runner::TestRunner::deterministic();
-    for strategy in [proptest::collection::vec(step(), 0..8).boxed(), grown().boxed()] {
+    for strategy in [
+        proptest::collection::vec(step(), 0..8).boxed(),
+        register_history().boxed(),
+    ] {
         let good = (0..400)
             .filter(|_| brute::is_linearizable(&strategy.new_tree(&mut runner).unwrap().current()))
             .count();

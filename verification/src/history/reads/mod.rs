@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display, Formatter};
 
 use super::anomaly::{Finding, Kind};
-use super::report::Shown;
+use super::report::FindingReport;
 use super::{Action, Operation};
 
 /// A replica measures its staleness in whole milliseconds.
@@ -123,24 +123,24 @@ impl History {
     /// Checks all claims.
     pub fn check(&self) -> Verdict {
         let moved = horizon::apply(self, Claim::A2);
-        let judgement = super::check(&moved.operations);
+        let checked = super::check(&moved.operations);
         let mut verdict = Verdict {
             violations: Vec::new(),
-            keys: judgement.keys,
-            undecided: judgement.undecided.into_iter().collect(),
+            keys: checked.keys,
+            undecided: checked.undecided.into_iter().collect(),
         };
-        if !judgement.findings.is_empty() {
+        if !checked.findings.is_empty() {
             for claim in [Claim::Linearizability, Claim::L1, Claim::L3, Claim::L2, Claim::L4] {
                 verdict.add(claim, super::check(&horizon::apply(self, claim).operations).findings);
             }
         }
-        verdict.add(Claim::A2, judgement.findings);
+        verdict.add(Claim::A2, checked.findings);
         verdict.add(Claim::L2, self.reads_beyond_bound());
         verdict.add(Claim::L4, moved.older_than_token);
         if !self.searches.is_empty() {
-            let judgement = super::check(&search::project(self));
-            verdict.add(Claim::Q1, judgement.findings);
-            verdict.undecided.extend(judgement.undecided);
+            let checked = super::check(&search::project(self));
+            verdict.add(Claim::Q1, checked.findings);
+            verdict.undecided.extend(checked.undecided);
         }
         verdict
     }
@@ -176,7 +176,7 @@ impl Verdict {
 impl Display for Explanation<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let (Violation { claim, finding }, history) = (self.violation, &self.history.operations);
-        write!(f, "{claim:?} is violated: {}", Shown { finding, history })?;
+        write!(f, "{claim:?} is violated: {}", FindingReport { finding, history })?;
         let seconds = |nanoseconds: u64| nanoseconds as f64 / 1e9;
         for index in &finding.operations {
             let start = seconds(history[*index].call);

@@ -1,4 +1,4 @@
-//! What must be true while a run lasts, and when it is over.
+//! The checks that run after the faults have ended.
 
-pub(super) mod healing;
-pub(super) mod wholeness;
+pub(super) mod recovery;
+pub(super) mod redundancy;

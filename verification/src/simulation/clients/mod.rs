@@ -1,9 +1,9 @@
-//! What clients do in a run.
+//! The clients of the ordinary workload, and the requests that they send.
 
 pub(super) mod client;
 pub(super) mod copies;
-pub(super) mod fleeting;
-pub(super) mod rush;
+pub(super) mod preload;
 pub(super) mod session;
-pub(super) mod stock;
+pub(super) mod storm;
+pub(super) mod transient;
 pub(super) mod uploads;

@@ -1,4 +1,4 @@
-//! One client's requests: each is made at a node and written down with what came of it.
+//! Sends a client's requests to nodes, and records them with their outcomes in the history.
 
 use std::future::Future;
 use std::ops::Bound;
@@ -18,77 +18,77 @@ use trellis_s3api::store::scan::Scan;
 use trellis_s3api::store::{ObjectReader, ObjectStore, Origin, PutObject};
 
 use crate::history::{Action, Condition, Entry, Outcome};
-use crate::simulation::cluster::Told;
+use crate::simulation::cluster::Response;
 use crate::simulation::records::journal::scope;
 use crate::simulation::{World, inspection};
 
-/// How often one in a hundred clients does not wait for the answer.
-const HANG_UPS_PERCENT: u32 = 3;
-/// How long such a client waits at most.
-const PATIENCE_MAX: Duration = Duration::from_millis(300);
-/// How often a client repeats a request of unknown outcome, as software kits do.
-const REPEATS_MAX: usize = 3;
+/// The percentage of requests that have a timeout in [`WaitMode::MayAbandon`].
+const ABANDON_PERCENT: u32 = 3;
+/// The longest such timeout.
+const TIMEOUT_MAX: Duration = Duration::from_millis(300);
+/// The most attempts of a request whose outcome is unknown. SDKs retry in the same way.
+const ATTEMPTS_MAX: usize = 3;
 
-/// A client that makes requests.
+/// One client's connection to the cluster.
 pub(crate) struct Session {
     pub(crate) number: u32,
     pub(crate) world: World,
-    manners: Manners,
+    wait_mode: WaitMode,
     bodies: AtomicU64,
 }
 
-/// Whether a client waits for its answers.
+/// Whether a client waits for every response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Manners {
-    /// Not always.
-    Hasty,
-    /// Always.
-    Patient,
+pub(crate) enum WaitMode {
+    /// It abandons a few requests after a short timeout.
+    MayAbandon,
+    /// It waits without a timeout.
+    Forever,
 }
 
 /// A key in a bucket.
 #[derive(Clone, Debug)]
-pub(crate) struct Spot {
+pub(crate) struct ObjectPath {
     pub(crate) bucket: BucketInfo,
     pub(crate) key: String,
 }
 
-/// How much of an object is to be written.
+/// The size class of an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Size {
-    /// Fits into its row.
+    /// Stored inline in its row.
     Small,
-    /// Is cut into blocks.
+    /// Split into blocks.
     Large,
 }
 
-impl Spot {
-    /// The key as the history names it: a bucket that was deleted and created again is another one.
+impl ObjectPath {
+    /// The key's name in the history. It includes the bucket's ID, so a recreated bucket has different keys.
     pub(crate) fn name(&self) -> String {
         format!("{}{}", scope(&self.bucket), self.key)
     }
 }
 
 impl Session {
-    pub(crate) fn new(number: u32, world: &World, manners: Manners) -> Self {
+    pub(crate) fn new(number: u32, world: &World, wait_mode: WaitMode) -> Self {
         Session {
             number,
             world: world.clone(),
-            manners,
+            wait_mode,
             bodies: AtomicU64::new(0),
         }
     }
 
-    /// Has `work` done at a node.
-    pub(crate) async fn ask<T, F>(&self, at: usize, work: impl FnOnce(ClusterStore) -> F) -> Told<T>
+    /// Runs `work` on the store of node `at`.
+    pub(crate) async fn send<T, F>(&self, at: usize, work: impl FnOnce(ClusterStore) -> F) -> Response<T>
     where
         T: Send + 'static,
         F: Future<Output = Result<T, StoreError>> + Send + 'static,
     {
-        let dice = &self.world.dice;
-        let hasty = self.manners == Manners::Hasty && dice.percent(HANG_UPS_PERCENT);
-        let patience = hasty.then(|| dice.up_to(PATIENCE_MAX));
-        self.world.cluster.ask(at, patience, work).await
+        let sim = &self.world.sim;
+        let may_abandon = self.wait_mode == WaitMode::MayAbandon && sim.percent(ABANDON_PERCENT);
+        let timeout = may_abandon.then(|| sim.up_to(TIMEOUT_MAX));
+        self.world.cluster.send(at, timeout, work).await
     }
 
     pub(crate) fn record(&self, call: u64, action: Action, outcome: Outcome) {
@@ -103,26 +103,26 @@ impl Session {
         }
     }
 
-    /// Reads an object and compares its bytes with those that were written under its entity tag.
-    pub(crate) async fn get(&self, at: usize, spot: &Spot) -> Outcome {
+    /// Reads an object, and compares its bytes with those that were written under its ETag.
+    pub(crate) async fn get(&self, at: usize, path: &ObjectPath) -> Outcome {
         let call = self.world.journal.now();
-        let (bucket, key) = (spot.bucket.clone(), key(spot));
-        let told = self
-            .ask(at, |store| async move {
+        let (bucket, key) = (path.bucket.clone(), key(path));
+        let response = self
+            .send(at, |store| async move {
                 let (info, bytes) = download(store.get_object(&bucket, &key).await?).await?;
                 Ok((info.etag.as_str().to_owned(), bytes))
             })
             .await;
-        let outcome = self.read_outcome(told.map(|(value, bytes)| {
+        let outcome = self.read_outcome(response.map(|(value, bytes)| {
             if self.world.journal.body(&value).is_some_and(|written| written != bytes) {
                 self.world
                     .journal
-                    .complain_of(spot.name(), format!("the bytes are not those of {value}"));
+                    .fail_key(path.name(), format!("the bytes are not those of {value}"));
             }
             Outcome::Found { value }
         }));
         let action = Action::Get {
-            key: spot.name(),
+            key: path.name(),
             condition: Condition::Always,
         };
         self.record(call, action, outcome.clone());
@@ -130,51 +130,50 @@ impl Session {
     }
 
     /// Writes an object.
-    pub(crate) async fn put(&self, at: usize, spot: &Spot, size: Size, condition: Condition) -> Outcome {
-        self.put_body(at, spot, self.body(size), condition).await
+    pub(crate) async fn put(&self, at: usize, path: &ObjectPath, size: Size, condition: Condition) -> Outcome {
+        self.put_body(at, path, self.body(size), condition).await
     }
 
-    /// Writes this body, which has this entity tag.
+    /// Writes the given body, which comes with its ETag.
     pub(crate) async fn put_body(
         &self,
         at: usize,
-        spot: &Spot,
+        path: &ObjectPath,
         (body, tag): (Bytes, String),
         condition: Condition,
     ) -> Outcome {
-        let pieces = self.pieces(&body);
+        let chunks = self.chunks(&body);
         let call = self.world.journal.now();
-        let repeats = match condition {
-            // Nobody writes that value again, so that it takes effect once, however often it is repeated.
-            Condition::Is(_) if self.manners == Manners::Hasty => REPEATS_MAX,
+        let attempts = match condition {
+            // The expected value is never written again, so the write takes effect at most once however often it is
+            // retried.
+            Condition::Is(_) if self.wait_mode == WaitMode::MayAbandon => ATTEMPTS_MAX,
             Condition::Is(_) | Condition::Always | Condition::Absent | Condition::Present | Condition::IsNot(_) => 1,
         };
         let invocation = format!("{}-{call}", self.number);
         let (mut at, mut outcome) = (at, Outcome::Unknown { why: String::new() });
-        for repeat in 0..repeats {
-            let origin = self.origin((repeats > 1).then(|| invocation.clone()));
-            let told = self
-                .put_once(at, origin, spot, pieces.clone(), body.len(), &condition)
+        for attempt in 0..attempts {
+            let origin = self.origin((attempts > 1).then(|| invocation.clone()));
+            let response = self
+                .put_once(at, origin, path, chunks.clone(), body.len(), &condition)
                 .await;
-            let again = self.write_outcome(told, &condition);
-            outcome = match (repeat, again) {
+            let again = self.write_outcome(response, &condition);
+            outcome = match (attempt, again) {
                 (0, outcome) => outcome,
                 (_, Outcome::Done) => {
-                    self.world
-                        .tally
-                        .count("a repeated conditional write was told of its success");
+                    self.world.counters.count("a retried conditional write succeeded");
                     Outcome::Done
                 }
-                // An earlier attempt may have succeeded, and something newer have taken its place.
-                (_, _) => unknown("no clear answer to a repeated request"),
+                // An earlier attempt may have succeeded and then been overwritten.
+                (_, _) => unknown("no definite response to a retry"),
             };
             if !matches!(outcome, Outcome::Unknown { .. }) {
                 break;
             }
-            at = self.world.dice.below(self.world.cluster.len());
+            at = self.world.sim.below(self.world.cluster.len());
         }
         let action = Action::Put {
-            key: spot.name(),
+            key: path.name(),
             value: tag,
             condition,
         };
@@ -186,46 +185,48 @@ impl Session {
         &self,
         at: usize,
         origin: Origin,
-        spot: &Spot,
-        pieces: Vec<Bytes>,
+        path: &ObjectPath,
+        chunks: Vec<Bytes>,
         size: usize,
         condition: &Condition,
-    ) -> Told<ObjectInfo> {
-        let (bucket, key, condition) = (spot.bucket.clone(), key(spot), write_condition(condition));
+    ) -> Response<ObjectInfo> {
+        let (bucket, key, condition) = (path.bucket.clone(), key(path), write_condition(condition));
         let put = PutObject {
             metadata: Metadata::default(),
             condition,
         };
-        self.ask(at, |store| async move {
-            let body = Body::from_stream(stream_of(pieces), size as u64);
+        self.send(at, |store| async move {
+            let body = Body::from_stream(stream_of(chunks), size as u64);
             store.put_object(&origin, &bucket, &key, put, body).await
         })
         .await
     }
 
-    /// Begins to write an object and never sends the end of it: nothing may be there.
-    pub(crate) async fn put_cut_short(&self, at: usize, spot: &Spot) -> Outcome {
+    /// Sends only half of an object's body. The object must never appear.
+    pub(crate) async fn put_truncated(&self, at: usize, path: &ObjectPath) -> Outcome {
         let (body, tag) = self.body(Size::Large);
         let call = self.world.journal.now();
-        let pieces = self.pieces(&body.slice(..body.len() / 2));
-        let told = self
-            .put_once(at, self.origin(None), spot, pieces, body.len(), &Condition::Always)
+        let chunks = self.chunks(&body.slice(..body.len() / 2));
+        let response = self
+            .put_once(at, self.origin(None), path, chunks, body.len(), &Condition::Always)
             .await;
-        let outcome = match told {
-            Told::Answer(Ok(_)) => {
+        let outcome = match response {
+            Response::Received(Ok(_)) => {
                 self.world
                     .journal
-                    .complain_of(spot.name(), "half a body was accepted".to_owned());
+                    .fail_key(path.name(), "half a body was accepted".to_owned());
                 unknown("half a body was accepted")
             }
-            Told::Answer(Err(_)) | Told::NotSent | Told::Crashed | Told::HungUp => Outcome::Failed {
-                why: "the body was cut short".to_owned(),
-            },
+            Response::Received(Err(_)) | Response::NotSent | Response::Crashed | Response::Abandoned => {
+                Outcome::Failed {
+                    why: "the body was truncated".to_owned(),
+                }
+            }
         };
         self.record(
             call,
             Action::Put {
-                key: spot.name(),
+                key: path.name(),
                 value: tag,
                 condition: Condition::Always,
             },
@@ -235,20 +236,20 @@ impl Session {
     }
 
     /// Deletes an object.
-    pub(crate) async fn delete(&self, at: usize, spot: &Spot, condition: Condition) -> Outcome {
+    pub(crate) async fn delete(&self, at: usize, path: &ObjectPath, condition: Condition) -> Outcome {
         let call = self.world.journal.now();
-        let (bucket, key, origin) = (spot.bucket.clone(), key(spot), self.origin(None));
-        let wanted = write_condition(&condition);
-        let told = self
-            .ask(at, |store| async move {
-                store.delete_object(&origin, &bucket, &key, wanted).await
+        let (bucket, key, origin) = (path.bucket.clone(), key(path), self.origin(None));
+        let precondition = write_condition(&condition);
+        let response = self
+            .send(at, |store| async move {
+                store.delete_object(&origin, &bucket, &key, precondition).await
             })
             .await;
-        let outcome = self.write_outcome(told, &condition);
+        let outcome = self.write_outcome(response, &condition);
         self.record(
             call,
             Action::Delete {
-                key: spot.name(),
+                key: path.name(),
                 condition,
             },
             outcome.clone(),
@@ -256,8 +257,8 @@ impl Session {
         outcome
     }
 
-    /// One page of a listing.
-    pub(crate) async fn list(&self, at: usize, from: &Spot, prefix: &str, limit: usize) -> Outcome {
+    /// Requests one page of a listing, starting after `from`.
+    pub(crate) async fn list(&self, at: usize, from: &ObjectPath, prefix: &str, limit: usize) -> Outcome {
         let call = self.world.journal.now();
         let bucket = from.bucket.clone();
         let start = if from.key.is_empty() {
@@ -270,17 +271,17 @@ impl Session {
             from: start,
             limit,
         };
-        let told = self
-            .ask(at, |store| async move { store.scan(&bucket, scan).await })
+        let response = self
+            .send(at, |store| async move { store.scan(&bucket, scan).await })
             .await;
         let scope = scope(&from.bucket);
-        let outcome = match told {
-            Told::Answer(Err(StoreError::NoSuchBucket)) => Outcome::Page {
+        let outcome = match response {
+            Response::Received(Err(StoreError::NoSuchBucket)) => Outcome::Page {
                 entries: Vec::new(),
                 until: None,
             },
-            told @ (Told::Answer(_) | Told::NotSent | Told::Crashed | Told::HungUp) => {
-                self.read_outcome(told.map(|page| {
+            response @ (Response::Received(_) | Response::NotSent | Response::Crashed | Response::Abandoned) => self
+                .read_outcome(response.map(|page| {
                     Outcome::Page {
                         entries: page
                             .entries
@@ -289,8 +290,7 @@ impl Session {
                             .collect(),
                         until: page.resume.map(|key| format!("{scope}{key}")),
                     }
-                }))
-            }
+                })),
         };
         let action = Action::List {
             prefix: format!("{scope}{prefix}"),
@@ -300,83 +300,83 @@ impl Session {
         outcome
     }
 
-    /// A body that nobody else writes, ever, and its entity tag.
+    /// Generates a body that is unique within the run, and returns it with its ETag.
     pub(crate) fn body(&self, size: Size) -> (Bytes, String) {
         let number = self.bodies.fetch_add(1, Ordering::Relaxed);
-        let limits = &self.world.shape.limits;
+        let limits = &self.world.params.limits;
         let length = match size {
-            Size::Small => self.world.dice.below(200),
-            Size::Large => limits.inline_max_bytes + self.world.dice.below(3 * limits.block_bytes),
+            Size::Small => self.world.sim.below(200),
+            Size::Large => limits.inline_max_bytes + self.world.sim.below(3 * limits.block_bytes),
         };
         let mut body = format!("{}-{number} ", self.number).into_bytes();
         let head = body.len();
         body.extend((head..length).map(|at| b'a' + u8::try_from((at * 7 + at / 251) % 26).unwrap_or(0)));
         let body = Bytes::from(body);
         let tag = Etag::of_md5(Md5::digest(&body).into()).as_str().to_owned();
-        self.world.journal.wrote(&tag, &body);
+        self.world.journal.add_body(&tag, &body);
         (body, tag)
     }
 
-    /// The body as it arrives.
-    fn pieces(&self, body: &Bytes) -> Vec<Bytes> {
-        let size = self.world.dice.below(body.len()) + 1;
-        body.chunks(size).map(|piece| body.slice_ref(piece)).collect()
+    /// Splits a body into chunks of a random size.
+    fn chunks(&self, body: &Bytes) -> Vec<Bytes> {
+        let size = self.world.sim.below(body.len()) + 1;
+        body.chunks(size).map(|chunk| body.slice_ref(chunk)).collect()
     }
 
-    pub(crate) fn read_outcome(&self, told: Told<Outcome>) -> Outcome {
-        match told {
-            Told::Answer(Ok(outcome)) => outcome,
-            // A key of a bucket that is gone is not there.
-            Told::Answer(Err(StoreError::NoSuchKey | StoreError::NoSuchBucket)) => Outcome::NotFound,
-            Told::Answer(Err(StoreError::DeleteMarker { .. })) => Outcome::NotFound,
-            Told::Answer(Err(error)) => {
-                self.note(&error);
+    pub(crate) fn read_outcome(&self, response: Response<Outcome>) -> Outcome {
+        match response {
+            Response::Received(Ok(outcome)) => outcome,
+            // A key in a deleted bucket is absent.
+            Response::Received(Err(StoreError::NoSuchKey | StoreError::NoSuchBucket)) => Outcome::NotFound,
+            Response::Received(Err(StoreError::DeleteMarker { .. })) => Outcome::NotFound,
+            Response::Received(Err(error)) => {
+                self.count_error(&error);
                 unknown(&error.to_string())
             }
-            Told::NotSent | Told::Crashed | Told::HungUp => unknown("no answer"),
+            Response::NotSent | Response::Crashed | Response::Abandoned => unknown("no response"),
         }
     }
 
-    /// What the answer to a write tells of it.
-    pub(crate) fn write_outcome<T>(&self, told: Told<T>, condition: &Condition) -> Outcome {
-        match told {
-            Told::Answer(Ok(_)) => Outcome::Done,
-            Told::Answer(Err(StoreError::PreconditionFailed | StoreError::NoSuchKey)) => {
+    /// Translates the response to a write into its outcome.
+    pub(crate) fn write_outcome<T>(&self, response: Response<T>, condition: &Condition) -> Outcome {
+        match response {
+            Response::Received(Ok(_)) => Outcome::Done,
+            Response::Received(Err(StoreError::PreconditionFailed | StoreError::NoSuchKey)) => {
                 if condition.is_always() {
                     self.world
                         .journal
-                        .complain("a condition failed where there was none".to_owned());
+                        .fail("an unconditional write failed a precondition".to_owned());
                 }
-                self.world.tally.count_failed(condition);
+                self.world.counters.count_failed(condition);
                 Outcome::Refused
             }
-            Told::Answer(Err(StoreError::Body(error))) => Outcome::Failed { why: error.to_string() },
-            Told::Answer(Err(error)) => {
-                self.note(&error);
+            Response::Received(Err(StoreError::Body(error))) => Outcome::Failed { why: error.to_string() },
+            Response::Received(Err(error)) => {
+                self.count_error(&error);
                 unknown(&error.to_string())
             }
-            Told::NotSent => Outcome::Failed {
+            Response::NotSent => Outcome::Failed {
                 why: "the node was down".to_owned(),
             },
-            Told::Crashed | Told::HungUp => unknown("no answer"),
+            Response::Crashed | Response::Abandoned => unknown("no response"),
         }
     }
 
     /// Counts errors, and reports those that can only be bugs.
-    pub(crate) fn note(&self, error: &StoreError) {
-        let tally = &self.world.tally;
+    pub(crate) fn count_error(&self, error: &StoreError) {
+        let counters = &self.world.counters;
         match error {
             StoreError::InvalidPart { .. } | StoreError::InvalidPartOrder | StoreError::EntityTooSmall { .. } => self
                 .world
                 .journal
-                .complain(format!("parts were as they should be, but: {error}")),
-            StoreError::Internal(what) => self.world.journal.complain(format!("internal error: {what}")),
-            StoreError::ConditionalConflict => tally.count("a conditional write ended in a conflict"),
-            StoreError::OutcomeUnknown => tally.count("an outcome was unknown"),
-            StoreError::Unavailable(_) => tally.count("the store was unavailable"),
-            StoreError::SlowDown => tally.count("a client was told to slow down"),
-            StoreError::StorageFull => tally.count("a client was told that the disks are full"),
-            StoreError::NoSuchBucket => tally.count("a bucket was gone"),
+                .fail(format!("a valid list of parts was rejected: {error}")),
+            StoreError::Internal(what) => self.world.journal.fail(format!("internal error: {what}")),
+            StoreError::ConditionalConflict => counters.count("a conditional write ended in a conflict"),
+            StoreError::OutcomeUnknown => counters.count("an outcome was unknown"),
+            StoreError::Unavailable(_) => counters.count("the store was unavailable"),
+            StoreError::SlowDown => counters.count("a client received SlowDown"),
+            StoreError::StorageFull => counters.count("a client received StorageFull"),
+            StoreError::NoSuchBucket => counters.count("a bucket did not exist"),
             StoreError::NoSuchKey
             | StoreError::NoSuchUpload
             | StoreError::NoSuchAnnotation
@@ -399,17 +399,17 @@ impl Session {
     }
 }
 
-impl<T> Told<T> {
-    pub(crate) fn map<U>(self, change: impl FnOnce(T) -> U) -> Told<U> {
+impl<T> Response<T> {
+    pub(crate) fn map<U>(self, change: impl FnOnce(T) -> U) -> Response<U> {
         self.and_then(|value| Ok(change(value)))
     }
 
-    pub(crate) fn and_then<U>(self, change: impl FnOnce(T) -> Result<U, StoreError>) -> Told<U> {
+    pub(crate) fn and_then<U>(self, change: impl FnOnce(T) -> Result<U, StoreError>) -> Response<U> {
         match self {
-            Told::Answer(answer) => Told::Answer(answer.and_then(change)),
-            Told::NotSent => Told::NotSent,
-            Told::Crashed => Told::Crashed,
-            Told::HungUp => Told::HungUp,
+            Response::Received(answer) => Response::Received(answer.and_then(change)),
+            Response::NotSent => Response::NotSent,
+            Response::Crashed => Response::Crashed,
+            Response::Abandoned => Response::Abandoned,
         }
     }
 }
@@ -427,13 +427,13 @@ pub(crate) fn unknown(why: &str) -> Outcome {
     Outcome::Unknown { why: why.to_owned() }
 }
 
-/// Everybody signs with the same key.
+/// The access key that all clients use.
 pub(crate) fn caller() -> AccessKey {
     AccessKey("caller".to_owned())
 }
 
-pub(crate) fn key(spot: &Spot) -> ObjectKey {
-    ObjectKey::parse(spot.key.clone()).expect("keys of the workload are short")
+pub(crate) fn key(path: &ObjectPath) -> ObjectKey {
+    ObjectKey::parse(path.key.clone()).expect("keys of the workload are short")
 }
 
 fn entry(scope: &str, key: &str, tag: &Etag) -> Entry {

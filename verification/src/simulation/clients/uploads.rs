@@ -1,4 +1,4 @@
-//! Uploads in parts, as a client makes them, and as none should.
+//! Multipart uploads, including invalid completions that must be rejected.
 
 use std::ops::Bound;
 
@@ -13,54 +13,58 @@ use trellis_s3api::store::multipart::{Completion, NamedPart};
 use trellis_s3api::store::scan::{UploadBound, UploadId, UploadScan};
 use trellis_s3api::store::{NewUpload, ObjectStore, PartTarget};
 
-use super::session::{Session, Size, Spot, key, write_condition};
+use super::session::{ObjectPath, Session, Size, key, write_condition};
 use crate::history::{Action, Condition, Outcome};
-use crate::simulation::cluster::Told;
+use crate::simulation::cluster::Response;
 
-/// How often a client tries a step whose answer did not come.
+/// The most attempts of a step that gets no successful response.
 const TRIES: usize = 3;
-/// How many parts an upload may have.
+/// The possible numbers of parts in an upload.
 const PARTS: [u16; 4] = [1, 2, 3, 4];
 
 /// A part that was acknowledged.
-struct Sent {
+struct UploadedPart {
     named: NamedPart,
     body: Bytes,
-    /// The one whose place it took.
+    /// The earlier part with the same number that this one replaced.
     replaced: Option<NamedPart>,
 }
 
 impl Session {
-    /// Uploads an object in parts, which are sent all at once, each through any node.
-    pub(crate) async fn upload(&self, at: usize, spot: &Spot, condition: Condition) {
-        let (dice, tally) = (&self.world.dice, &self.world.tally);
-        let Some(upload) = self.begin_upload(at, spot).await else {
+    /// Runs a multipart upload. The parts are sent concurrently, each through a random node.
+    pub(crate) async fn upload(&self, at: usize, path: &ObjectPath, condition: Condition) {
+        let (sim, counters) = (&self.world.sim, &self.world.counters);
+        let Some(upload) = self.create_upload(at, path).await else {
             return;
         };
-        let count = *dice.pick(&PARTS);
-        let sent = join_all((1..=count).map(|number| self.send_part(spot, &upload, number))).await;
-        let Some(mut parts) = sent.into_iter().collect::<Option<Vec<Sent>>>() else {
+        let count = *sim.pick(&PARTS);
+        let sent = join_all((1..=count).map(|number| self.send_part(path, &upload, number))).await;
+        let Some(mut parts) = sent.into_iter().collect::<Option<Vec<UploadedPart>>>() else {
             return;
         };
-        if parts.len() > 1 && dice.percent(20) {
-            // An object is made of the parts that are named, no matter which others there are.
-            parts.remove(dice.below(parts.len()));
-            tally.count("a part was sent and not named");
+        if parts.len() > 1 && sim.percent(20) {
+            // The object consists only of the parts that the completion lists.
+            parts.remove(sim.below(parts.len()));
+            counters.count("an uploaded part was left out of the completion");
         }
-        if dice.percent(10) {
-            return self.give_up(at, spot, &upload, &parts).await;
+        if sim.percent(10) {
+            return self.abort(at, path, &upload, &parts).await;
         }
-        if dice.percent(20) {
-            self.complete_wrongly(at, spot, &upload, &parts).await;
+        if sim.percent(20) {
+            self.complete_invalid(at, path, &upload, &parts).await;
         }
-        self.complete(at, spot, &upload, &parts, condition).await;
+        self.complete(at, path, &upload, &parts, condition).await;
     }
 
     /// Starts an upload and sends its parts. Also returns the ETag of the object that they make.
-    pub(crate) async fn upload_parts(&self, at: usize, spot: &Spot) -> Option<(UploadId, Vec<NamedPart>, String)> {
-        let (upload, count) = (self.begin_upload(at, spot).await?, *self.world.dice.pick(&PARTS[..2]));
-        let sent = join_all((1..=count).map(|number| self.send_part(spot, &upload, number))).await;
-        let parts: Vec<Sent> = sent.into_iter().collect::<Option<_>>()?;
+    pub(crate) async fn upload_parts(
+        &self,
+        at: usize,
+        path: &ObjectPath,
+    ) -> Option<(UploadId, Vec<NamedPart>, String)> {
+        let (upload, count) = (self.create_upload(at, path).await?, *self.world.sim.pick(&PARTS[..2]));
+        let sent = join_all((1..=count).map(|number| self.send_part(path, &upload, number))).await;
+        let parts: Vec<UploadedPart> = sent.into_iter().collect::<Option<_>>()?;
         Some((upload, names(&parts), self.value_of(&parts)))
     }
 
@@ -69,13 +73,13 @@ impl Session {
         let mut next = Some(UploadBound::Key(Bound::Unbounded));
         while let Some(from) = next.take() {
             let (listed, scan) = (bucket.clone(), all_uploads(from));
-            let told = self
-                .ask(at, |store| async move { store.scan_uploads(&listed, scan).await })
+            let response = self
+                .send(at, |store| async move { store.scan_uploads(&listed, scan).await })
                 .await;
-            let Told::Answer(Ok(page)) = told else { return };
+            let Response::Received(Ok(page)) = response else { return };
             for open in page.entries {
                 let (bucket, origin) = (bucket.clone(), self.origin(None));
-                self.ask(at, |store| async move {
+                self.send(at, |store| async move {
                     store.abort_upload(&origin, &bucket, &open.key, &open.id).await
                 })
                 .await;
@@ -84,62 +88,62 @@ impl Session {
         }
     }
 
-    async fn begin_upload(&self, at: usize, spot: &Spot) -> Option<UploadId> {
-        let (bucket, key, origin) = (spot.bucket.clone(), key(spot), self.origin(None));
-        let begun = self
-            .ask(at, |store| async move {
+    async fn create_upload(&self, at: usize, path: &ObjectPath) -> Option<UploadId> {
+        let (bucket, key, origin) = (path.bucket.clone(), key(path), self.origin(None));
+        let created = self
+            .send(at, |store| async move {
                 store.create_upload(&origin, &bucket, &key, NewUpload::default()).await
             })
             .await;
-        match begun {
-            Told::Answer(Ok(upload)) => Some(upload),
-            Told::Answer(Err(_)) | Told::NotSent | Told::Crashed | Told::HungUp => None,
+        match created {
+            Response::Received(Ok(upload)) => Some(upload),
+            Response::Received(Err(_)) | Response::NotSent | Response::Crashed | Response::Abandoned => None,
         }
     }
 
-    /// Sends a part, and sometimes another one of the same number, which takes the place of the first.
-    async fn send_part(&self, spot: &Spot, upload: &UploadId, number: u16) -> Option<Sent> {
-        let first = self.put_part(spot, upload, number).await?;
-        if self.world.dice.percent(70) {
+    /// Uploads a part, and sometimes replaces it with another part of the same number.
+    async fn send_part(&self, path: &ObjectPath, upload: &UploadId, number: u16) -> Option<UploadedPart> {
+        let first = self.put_part(path, upload, number).await?;
+        if self.world.sim.percent(70) {
             return Some(first);
         }
-        let second = self.put_part(spot, upload, number).await?;
-        self.world.tally.count("a part took the place of another");
-        Some(Sent {
+        let second = self.put_part(path, upload, number).await?;
+        self.world.counters.count("a part replaced another");
+        Some(UploadedPart {
             replaced: Some(first.named),
             ..second
         })
     }
 
-    /// Stores a part, with patience.
-    async fn put_part(&self, spot: &Spot, upload: &UploadId, number: u16) -> Option<Sent> {
-        let (body, tag) = self.body(*self.world.dice.pick(&[Size::Small, Size::Large]));
+    /// Uploads a part, with retries.
+    async fn put_part(&self, path: &ObjectPath, upload: &UploadId, number: u16) -> Option<UploadedPart> {
+        let (body, tag) = self.body(*self.world.sim.pick(&[Size::Small, Size::Large]));
         let etag = Etag::parse(&tag);
         for _ in 0..TRIES {
-            let at = self.world.dice.below(self.world.cluster.len());
-            let (bucket, origin, bytes) = (spot.bucket.clone(), self.origin(None), body.clone());
+            let at = self.world.sim.below(self.world.cluster.len());
+            let (bucket, origin, bytes) = (path.bucket.clone(), self.origin(None), body.clone());
             let target = PartTarget {
-                key: key(spot),
+                key: key(path),
                 upload: upload.clone(),
                 number,
             };
             let stored = self
-                .ask(at, |store| async move {
+                .send(at, |store| async move {
                     store.put_part(&origin, &bucket, &target, Body::from_bytes(bytes)).await
                 })
                 .await;
-            if let Told::Answer(Ok(part)) = stored {
+            if let Response::Received(Ok(part)) = stored {
                 if part.etag != etag {
                     self.world
                         .journal
-                        .complain_of(spot.name(), "a part has a wrong entity tag".to_owned());
+                        .fail_key(path.name(), "a part has the wrong ETag".to_owned());
                 }
                 let named = NamedPart {
                     number,
                     etag,
                     checksum: None,
                 };
-                return Some(Sent {
+                return Some(UploadedPart {
                     named,
                     body,
                     replaced: None,
@@ -149,51 +153,58 @@ impl Session {
         None
     }
 
-    /// The entity tag of the object that these parts make. What it stands for is written down.
-    fn value_of(&self, parts: &[Sent]) -> String {
+    /// Returns the ETag of the object that consists of these parts, and records its body in the journal.
+    fn value_of(&self, parts: &[UploadedPart]) -> String {
         let (mut digests, mut body) = (Md5::new(), Vec::new());
         for part in parts {
             digests.update(part.named.etag.md5().unwrap_or_default());
             body.extend_from_slice(&part.body);
         }
         let tag = Etag::of_parts(digests.finalize().into(), parts.len());
-        self.world.journal.wrote(tag.as_str(), &Bytes::from(body));
+        self.world.journal.add_body(tag.as_str(), &Bytes::from(body));
         tag.as_str().to_owned()
     }
 
-    /// Completes, and repeats it where the outcome is unknown. A conditional completion is not repeated: it would be
-    /// another one once the object was deleted in between.
-    async fn complete(&self, at: usize, spot: &Spot, upload: &UploadId, parts: &[Sent], condition: Condition) {
+    /// Completes the upload, and retries if the outcome is unknown. A conditional completion is not retried, because
+    /// the retry would be a separate write if the object had been deleted in between.
+    async fn complete(
+        &self,
+        at: usize,
+        path: &ObjectPath,
+        upload: &UploadId,
+        parts: &[UploadedPart],
+        condition: Condition,
+    ) {
         let (tries, mut at) = (if condition.is_always() { TRIES } else { 1 }, at);
         let value = self.value_of(parts);
         let call = self.world.journal.now();
         let mut outcome = Outcome::Unknown { why: String::new() };
         for _ in 0..tries {
-            let told = self.ask_to_complete(at, spot, upload, names(parts), &condition).await;
-            if let Told::Answer(Ok(made)) = &told
+            let response = self.send_completion(at, path, upload, names(parts), &condition).await;
+            if let Response::Received(Ok(made)) = &response
                 && made.etag.as_str() != value
             {
                 self.world
                     .journal
-                    .complain_of(spot.name(), format!("completed as {}, not as {value}", made.etag));
+                    .fail_key(path.name(), format!("completed as {}, not as {value}", made.etag));
             }
-            outcome = self.write_outcome(told, &condition);
+            outcome = self.write_outcome(response, &condition);
             if !matches!(outcome, Outcome::Unknown { .. } | Outcome::Failed { .. }) {
                 break;
             }
             outcome = Outcome::Unknown {
-                why: "no clear answer".to_owned(),
+                why: "no definite response".to_owned(),
             };
-            at = self.world.dice.below(self.world.cluster.len());
+            at = self.world.sim.below(self.world.cluster.len());
         }
-        self.world.tally.count("an upload in parts was to be completed");
+        self.world.counters.count("the completion of an upload was requested");
         if outcome == Outcome::Done && parts.len() > 1 {
-            self.world.tally.count("an upload of several parts was completed");
+            self.world.counters.count("an upload of several parts was completed");
         }
         self.record(
             call,
             Action::Put {
-                key: spot.name(),
+                key: path.name(),
                 value,
                 condition,
             },
@@ -201,35 +212,37 @@ impl Session {
         );
     }
 
-    /// Asks for an object that cannot be made. It must have no effect: the upload can be completed as before, and a
-    /// client that read such an object would be told an entity tag that nobody wrote.
-    async fn complete_wrongly(&self, at: usize, spot: &Spot, upload: &UploadId, parts: &[Sent]) {
-        let (named, refusal) = self.misname(parts);
-        let told = self.ask_to_complete(at, spot, upload, named, &Condition::Always).await;
-        match told {
-            Told::Answer(Ok(_)) => self
+    /// Sends an invalid completion, which must have no effect. The upload can still be completed afterwards. If the
+    /// object were created, a reader would see an ETag that no write in the history has.
+    async fn complete_invalid(&self, at: usize, path: &ObjectPath, upload: &UploadId, parts: &[UploadedPart]) {
+        let (named, expected) = self.invalid_parts(parts);
+        let response = self.send_completion(at, path, upload, named, &Condition::Always).await;
+        match response {
+            Response::Received(Ok(_)) => self
                 .world
                 .journal
-                .complain_of(spot.name(), format!("an upload was completed, although {refusal}")),
-            Told::Answer(Err(error)) if error == refusal => self.world.tally.count("a wrong completion was refused"),
-            Told::Answer(Err(error)) => self.note(&error),
-            Told::NotSent | Told::Crashed | Told::HungUp => {}
+                .fail_key(path.name(), format!("an upload was completed, although {expected}")),
+            Response::Received(Err(error)) if error == expected => {
+                self.world.counters.count("an invalid completion was rejected")
+            }
+            Response::Received(Err(error)) => self.count_error(&error),
+            Response::NotSent | Response::Crashed | Response::Abandoned => {}
         }
     }
 
-    /// Names parts wrongly, and how that is to be refused.
-    fn misname(&self, parts: &[Sent]) -> (Vec<NamedPart>, StoreError) {
-        let (dice, mut named) = (&self.world.dice, names(parts));
+    /// Returns an invalid list of parts, and the error that it must cause.
+    fn invalid_parts(&self, parts: &[UploadedPart]) -> (Vec<NamedPart>, StoreError) {
+        let (sim, mut named) = (&self.world.sim, names(parts));
         let replaced = parts.iter().find_map(|part| part.replaced.as_ref());
         if let Some(old) = replaced
-            && dice.percent(50)
+            && sim.percent(50)
         {
             let number = old.number;
             let theirs = named.iter_mut().filter(|part| part.number == number);
             theirs.for_each(|part| *part = old.clone());
             return (named, StoreError::InvalidPart { number });
         }
-        if named.len() > 1 && dice.percent(50) {
+        if named.len() > 1 && sim.percent(50) {
             named.reverse();
             return (named, StoreError::InvalidPartOrder);
         }
@@ -242,39 +255,39 @@ impl Session {
         (named, StoreError::InvalidPart { number })
     }
 
-    async fn ask_to_complete(
+    async fn send_completion(
         &self,
         at: usize,
-        spot: &Spot,
+        path: &ObjectPath,
         upload: &UploadId,
         parts: Vec<NamedPart>,
         condition: &Condition,
-    ) -> Told<ObjectInfo> {
-        let (bucket, key, origin) = (spot.bucket.clone(), key(spot), self.origin(None));
-        let (upload, wanted) = (upload.clone(), write_condition(condition));
+    ) -> Response<ObjectInfo> {
+        let (bucket, key, origin) = (path.bucket.clone(), key(path), self.origin(None));
+        let (upload, precondition) = (upload.clone(), write_condition(condition));
         let completion = Completion {
             parts,
             ..Completion::default()
         };
-        self.ask(at, |store| async move {
+        self.send(at, |store| async move {
             store
-                .complete_upload(&origin, &bucket, &key, &upload, completion, wanted)
+                .complete_upload(&origin, &bucket, &key, &upload, completion, precondition)
                 .await
         })
         .await
     }
 
-    /// Aborts an upload that nobody completes: its object is never there.
-    async fn give_up(&self, at: usize, spot: &Spot, upload: &UploadId, parts: &[Sent]) {
+    /// Aborts an upload instead of completing it. Its object must never appear.
+    async fn abort(&self, at: usize, path: &ObjectPath, upload: &UploadId, parts: &[UploadedPart]) {
         let value = self.value_of(parts);
         let call = self.world.journal.now();
-        let (bucket, key, origin, upload) = (spot.bucket.clone(), key(spot), self.origin(None), upload.clone());
-        self.ask(at, |store| async move {
+        let (bucket, key, origin, upload) = (path.bucket.clone(), key(path), self.origin(None), upload.clone());
+        self.send(at, |store| async move {
             store.abort_upload(&origin, &bucket, &key, &upload).await
         })
         .await;
         let action = Action::Put {
-            key: spot.name(),
+            key: path.name(),
             value,
             condition: Condition::Always,
         };
@@ -282,13 +295,13 @@ impl Session {
             call,
             action,
             Outcome::Failed {
-                why: "the upload was given up".to_owned(),
+                why: "the upload was aborted".to_owned(),
             },
         );
     }
 }
 
-fn names(parts: &[Sent]) -> Vec<NamedPart> {
+fn names(parts: &[UploadedPart]) -> Vec<NamedPart> {
     parts.iter().map(|part| part.named.clone()).collect()
 }
 

@@ -19,10 +19,10 @@ use trellis_s3api::store::scan::UploadId;
 use trellis_s3api::store::versions::{DeleteObject, ObjectVersion};
 use trellis_s3api::store::{NewUpload, ObjectStore, Origin, PartTarget, PutObject};
 
-use super::{CANARY_WRITER, WRITE_TRIES, complain_of_deletion};
+use super::{CANARY_WRITER, WRITE_TRIES, fail_early_deletion};
 use crate::simulation::World;
-use crate::simulation::clients::session::{Manners, Session, Size, caller, download};
-use crate::simulation::cluster::Told;
+use crate::simulation::clients::session::{Session, Size, WaitMode, caller, download};
+use crate::simulation::cluster::Response;
 
 const PLAIN_RULE: &str = "<Expiration><Days>365</Days></Expiration>\
     <AbortIncompleteMultipartUpload><DaysAfterInitiation>365</DaysAfterInitiation></AbortIncompleteMultipartUpload>";
@@ -79,7 +79,7 @@ pub(super) struct Canaries {
 impl Canaries {
     /// Creates the buckets, and a canary of each kind.
     pub(super) async fn create(world: &World) -> Self {
-        let session = Session::new(CANARY_WRITER, world, Manners::Patient);
+        let session = Session::new(CANARY_WRITER, world, WaitMode::Forever);
         let versioned = [
             (Setting::Versioning, Versioning::Enabled.document()),
             (Setting::ObjectLock, Some(ObjectLock::default().document())),
@@ -103,21 +103,21 @@ impl Canaries {
     }
 
     fn any_node(&self) -> usize {
-        self.world().dice.below(self.world().cluster.len())
+        self.world().sim.below(self.world().cluster.len())
     }
 
     /// Adds canaries and tries to delete locked versions, through all nodes.
     pub(super) async fn exercise(&self, until: Duration) {
-        let dice = &self.world().dice;
+        let sim = &self.world().sim;
         let add = async {
-            while dice.now() < until {
-                dice.pause(PAUSE_MAX).await;
-                self.add(*dice.pick(&KINDS)).await;
+            while sim.now() < until {
+                sim.sleep_up_to(PAUSE_MAX).await;
+                self.add(*sim.pick(&KINDS)).await;
             }
         };
         let delete = async {
-            while dice.now() < until {
-                dice.pause(PAUSE_MAX).await;
+            while sim.now() < until {
+                sim.sleep_up_to(PAUSE_MAX).await;
                 self.delete_locked_version().await;
             }
         };
@@ -134,14 +134,16 @@ impl Canaries {
                 Kind::NoncurrentVersion | Kind::LockedVersion | Kind::IdleUpload => self.versioned.clone(),
             },
             key: ObjectKey::parse(key).expect("the key is short"),
-            body: self.session.body(*world.dice.pick(&[Size::Small, Size::Large])).0,
+            body: self.session.body(*world.sim.pick(&[Size::Small, Size::Large])).0,
             version: None,
             upload: None,
         };
-        let (now_ms, start) = (world.cluster.right_us() / 1000, world.dice.now());
-        let told = self.session.ask(at, |store| canary.write(store, now_ms)).await;
-        if let Told::Answer(Ok(canary)) = told {
-            world.journal.harm(format!("{} was written from {start:?}", canary.key));
+        let (now_ms, start) = (world.cluster.correct_time_us() / 1000, world.sim.now());
+        let response = self.session.send(at, |store| canary.write(store, now_ms)).await;
+        if let Response::Received(Ok(canary)) = response {
+            world
+                .journal
+                .log_fault(format!("{} was written from {start:?}", canary.key));
             self.stored.borrow_mut().push(canary);
         }
     }
@@ -152,17 +154,17 @@ impl Canaries {
         if locked.is_empty() {
             return;
         }
-        let canary = self.world().dice.pick(&locked).clone();
+        let canary = self.world().sim.pick(&locked).clone();
         let delete = DeleteObject {
             version: canary.version,
             ..DeleteObject::default()
         };
-        let told = self.session.ask(self.any_node(), |store| async move {
+        let response = self.session.send(self.any_node(), |store| async move {
             store.delete(&origin(), &canary.bucket, &canary.key, delete).await
         });
         // If it succeeds, the final check reports the missing version.
-        if let Told::Answer(Err(StoreError::ObjectLocked)) = told.await {
-            self.world().tally.count("dates: a lock prevented a deletion");
+        if let Response::Received(Err(StoreError::ObjectLocked)) = response.await {
+            self.world().counters.count("dates: a lock prevented a deletion");
         }
     }
 
@@ -170,15 +172,15 @@ impl Canaries {
     pub(super) async fn verify(&self) {
         let (world, stored) = (self.world(), self.stored.take());
         for canary in stored {
-            let read = self.session.ask(self.any_node(), |store| canary.clone().read(store));
+            let read = self.session.send(self.any_node(), |store| canary.clone().read(store));
             match read.await {
-                Told::Answer(Ok(bytes)) if bytes == canary.body => world.tally.count(canary.kind.survival()),
-                Told::Answer(Err(
+                Response::Received(Ok(bytes)) if bytes == canary.body => world.counters.count(canary.kind.survival()),
+                Response::Received(Err(
                     error @ (StoreError::NoSuchKey | StoreError::NoSuchVersion | StoreError::NoSuchUpload),
-                )) => complain_of_deletion(world, &format!("{}: {error}", canary.key)),
-                Told::Answer(Err(error)) => world.journal.complain(format!("cannot read {}: {error}", canary.key)),
-                Told::Answer(Ok(_)) | Told::NotSent | Told::Crashed | Told::HungUp => {
-                    world.journal.complain(format!("{} has the wrong content", canary.key));
+                )) => fail_early_deletion(world, &format!("{}: {error}", canary.key)),
+                Response::Received(Err(error)) => world.journal.fail(format!("cannot read {}: {error}", canary.key)),
+                Response::Received(Ok(_)) | Response::NotSent | Response::Crashed | Response::Abandoned => {
+                    world.journal.fail(format!("{} has the wrong content", canary.key));
                 }
             }
             self.overwrite(&canary).await;
@@ -190,13 +192,15 @@ impl Canaries {
         for tries in 1..=WRITE_TRIES {
             let mut next = canary.clone();
             next.body = self.session.body(Size::Large).0;
-            let told = self
+            let response = self
                 .session
-                .ask(at, |store| async move { next.put(&store, PutObject::default()).await });
-            let Told::Answer(Err(error)) = told.await else { return };
+                .send(at, |store| async move { next.put(&store, PutObject::default()).await });
+            let Response::Received(Err(error)) = response.await else {
+                return;
+            };
             if tries == WRITE_TRIES {
                 let problem = format!("{} is not writable with correct clocks: {error}", canary.key);
-                self.world().journal.complain(problem);
+                self.world().journal.fail(problem);
             }
         }
     }
@@ -301,7 +305,7 @@ fn lifecycle(actions: &str) -> (Setting, Option<String>) {
 
 async fn create_bucket(session: &Session, name: &str, settings: &[(Setting, Option<String>)]) -> BucketInfo {
     let name = BucketName::parse(name).expect("the name is valid");
-    let told = session.ask(0, |store| async move {
+    let response = session.send(0, |store| async move {
         // In strict mode, the outcome of a creation can be unknown without any fault.
         for _ in 0..WRITE_TRIES {
             if store.create_bucket(&origin(), &name).await.is_ok() {
@@ -310,7 +314,7 @@ async fn create_bucket(session: &Session, name: &str, settings: &[(Setting, Opti
         }
         store.bucket(&name).await
     });
-    let Told::Answer(Ok(bucket)) = told.await else {
+    let Response::Received(Ok(bucket)) = response.await else {
         panic!("cannot create a bucket before the faults");
     };
     for setting in settings {

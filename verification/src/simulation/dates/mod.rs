@@ -14,11 +14,11 @@ use trellis_node::cluster::decode;
 use trellis_node::testing::simulation::Simulation;
 use trellis_spec::stamp::Stamp;
 
-use super::checks::healing;
-use super::clients::session::{Manners, Session, Size, Spot};
+use super::checks::recovery;
+use super::clients::session::{ObjectPath, Session, Size, WaitMode};
 use super::cluster::BLOCK_DELETED;
-use super::design::setup::Field;
-use super::faults::harm;
+use super::config::setup::FaultClass;
+use super::faults::inject;
 use super::records::journal::scope;
 use super::{World, run_clients};
 use crate::history::{Condition, Outcome};
@@ -35,15 +35,15 @@ const WORKER_TIME: Duration = Duration::from_secs(8);
 const WRITE_TRIES: usize = 2;
 
 pub(super) async fn scenario(world: &World, simulation: &Simulation) {
-    healing::begin(world).await;
+    recovery::set_up(world).await;
     let canaries = Canaries::create(world).await;
     let slow_put = SlowPut::new(world, &canaries);
     let faulty = async {
-        let until = world.dice.now() + world.shape.safety;
-        let has_bad_links = !world.shape.spared.contains(&Field::Links) && world.dice.percent(25);
+        let until = world.sim.now() + world.params.fault_time;
+        let has_bad_links = !world.params.spared.contains(&FaultClass::Links) && world.sim.percent(25);
         let links = async {
-            world.dice.wait(slow_put::HEAD_START).await;
-            harm::spoil_links(world, if has_bad_links { until } else { Duration::ZERO }).await;
+            world.sim.sleep(slow_put::HEAD_START).await;
+            inject::disrupt_links(world, if has_bad_links { until } else { Duration::ZERO }).await;
         };
         let (wrong, ..) = tokio::join!(
             faults::inject(world, until),
@@ -51,7 +51,7 @@ pub(super) async fn scenario(world: &World, simulation: &Simulation) {
             canaries.exercise(until),
             links,
         );
-        harm::end(world).await;
+        inject::end(world).await;
         slow_put.resume();
         wrong
     };
@@ -59,58 +59,60 @@ pub(super) async fn scenario(world: &World, simulation: &Simulation) {
     slow_put.verify(outcome, &wrong).await;
 
     // Upload expiry runs soon after a start, and a restart must not be needed or harmful.
-    if world.dice.percent(50) {
-        world.journal.harm("all nodes restart".to_owned());
+    if world.sim.percent(50) {
+        world.journal.log_fault("all nodes restart".to_owned());
         (0..world.cluster.len()).for_each(|at| world.cluster.start(at));
-        world.dice.wait(WORKER_TIME).await;
+        world.sim.sleep(WORKER_TIME).await;
     }
     canaries.verify().await;
-    if world.tally.of(BLOCK_DELETED) > 0 {
-        complain_of_deletion(world, "a block, before its grace period ended");
+    if world.counters.of(BLOCK_DELETED) > 0 {
+        fail_early_deletion(world, "a block, before its grace period ended");
     }
     write_every_key(world).await;
-    if world.journal.complaints().is_empty() {
-        Box::pin(healing::prove(world)).await;
+    if world.journal.failures().is_empty() {
+        Box::pin(recovery::verify(world)).await;
     }
 }
 
-fn complain_of_deletion(world: &World, what: &str) {
-    world.journal.complain(format!("deleted early: {what}"));
+fn fail_early_deletion(world: &World, what: &str) {
+    world.journal.fail(format!("deleted early: {what}"));
 }
 
 /// Checks that no node has purged a tombstone that is not yet old by the correct time.
 fn verify_purge_watermarks(world: &World) {
     // A replica purges a tombstone on request once it has reached half of the configured age.
-    let latest_us = world.cluster.right_us() - world.shape.limits.tombstone_age_s * 1_000_000 / 2;
+    let latest_us = world.cluster.correct_time_us() - world.params.limits.tombstone_age_s * 1_000_000 / 2;
     for at in 0..world.cluster.len() {
         let table = world.cluster.table(at);
         let floors = table.and_then(|rows| rows.scan(&[stored::FLOORS], &[stored::FLOORS + 1], usize::MAX).ok());
         let floors = floors.into_iter().flat_map(|floors| floors.value);
         let newest = floors.filter_map(|(_, value)| decode::<Stamp>(&value).ok()).max();
         if let Some(floor) = newest.filter(|floor| floor.time > latest_us) {
-            complain_of_deletion(world, &format!("a tombstone at node {at}, up to {floor:?}"));
+            fail_early_deletion(world, &format!("a tombstone at node {at}, up to {floor:?}"));
         }
     }
 }
 
 /// Overwrites every key of the ordinary clients with an object that needs blocks. Only such a write has a deadline.
 async fn write_every_key(world: &World) {
-    let Some(bucket) = world.journal.lasting() else { return };
+    let Some(bucket) = world.journal.main_bucket() else {
+        return;
+    };
     let (session, names) = (
-        Session::new(FINAL_WRITER, world, Manners::Patient),
+        Session::new(FINAL_WRITER, world, WaitMode::Forever),
         world.journal.keys(),
     );
     for key in names.iter().filter_map(|name| name.strip_prefix(&scope(&bucket))) {
         let (bucket, key) = (bucket.clone(), key.to_owned());
-        let (spot, at) = (Spot { bucket, key }, world.dice.below(world.cluster.len()));
+        let (path, at) = (ObjectPath { bucket, key }, world.sim.below(world.cluster.len()));
         for tries in 1..=WRITE_TRIES {
-            let outcome = session.put(at, &spot, Size::Large, Condition::Always).await;
+            let outcome = session.put(at, &path, Size::Large, Condition::Always).await;
             if outcome == Outcome::Done {
-                world.tally.count("dates: a key was writable afterwards");
+                world.counters.count("dates: a key was writable afterwards");
                 break;
             } else if tries == WRITE_TRIES {
                 let problem = format!("not writable with correct clocks, through node {at}: {outcome:?}");
-                world.journal.complain_of(spot.name(), problem);
+                world.journal.fail_key(path.name(), problem);
             }
         }
     }

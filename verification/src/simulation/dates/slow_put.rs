@@ -14,10 +14,10 @@ use trellis_s3api::object::ObjectKey;
 use trellis_s3api::store::{ObjectStore, PutObject};
 
 use super::canaries::{Canaries, origin};
-use super::complain_of_deletion;
+use super::fail_early_deletion;
 use crate::simulation::World;
 use crate::simulation::clients::session::download;
-use crate::simulation::cluster::Told;
+use crate::simulation::cluster::Response;
 
 /// The time in which the first blocks are stored, and no fault is injected.
 pub(super) const HEAD_START: Duration = Duration::from_secs(1);
@@ -34,18 +34,18 @@ pub(super) struct SlowPut {
 
 impl SlowPut {
     pub(super) fn new(world: &World, canaries: &Canaries) -> Self {
-        let size = 3 * world.shape.limits.block_bytes;
+        let size = 3 * world.params.limits.block_bytes;
         SlowPut {
             world: world.clone(),
             bucket: canaries.plain.clone(),
-            at: world.dice.below(world.cluster.len()),
+            at: world.sim.below(world.cluster.len()),
             body: (0..251).cycle().take(size).collect::<Vec<u8>>().into(),
             resumed: Arc::default(),
         }
     }
 
     /// Sends the body, except that its last byte waits for [`SlowPut::resume`].
-    pub(super) async fn send(&self) -> Told<()> {
+    pub(super) async fn send(&self) -> Response<()> {
         let (bucket, resumed, size) = (self.bucket.clone(), self.resumed.clone(), self.body.len());
         let (head, tail) = (self.body.slice(..size - 1), self.body.slice(size - 1..));
         let tail = stream::once(async move {
@@ -53,12 +53,12 @@ impl SlowPut {
             Ok(tail)
         });
         let body = Body::from_stream(Box::pin(stream_of([head]).chain(tail)), size as u64);
-        let told = self.world.cluster.ask(self.at, None, |store| async move {
+        let response = self.world.cluster.send(self.at, None, |store| async move {
             let (origin, key) = (origin(), key());
             let put = store.put_object(&origin, &bucket, &key, PutObject::default(), body);
             put.await.map(drop)
         });
-        told.await
+        response.await
     }
 
     pub(super) fn resume(&self) {
@@ -66,24 +66,26 @@ impl SlowPut {
     }
 
     /// The PUT may fail only if its node crashed or was among those with a `wrong` clock, or if its deadline is short.
-    pub(super) async fn verify(&self, outcome: Told<()>, wrong: &BTreeSet<usize>) {
+    pub(super) async fn verify(&self, outcome: Response<()>, wrong: &BTreeSet<usize>) {
         let (world, bucket) = (&self.world, self.bucket.clone());
-        let may_fail = wrong.contains(&self.at) || world.shape.limits.upload_least_s < DEADLINE_MIN_S;
+        let may_fail = wrong.contains(&self.at) || world.params.limits.upload_least_s < DEADLINE_MIN_S;
         match outcome {
-            Told::Answer(Ok(())) => {}
-            Told::Answer(Err(error)) if !may_fail => {
+            Response::Received(Ok(())) => {}
+            Response::Received(Err(error)) if !may_fail => {
                 let problem = format!("the key of a slow PUT is not writable with correct clocks: {error}");
-                return world.journal.complain(problem);
+                return world.journal.fail(problem);
             }
-            Told::Answer(Err(_)) | Told::NotSent | Told::Crashed | Told::HungUp => return,
+            Response::Received(Err(_)) | Response::NotSent | Response::Crashed | Response::Abandoned => return,
         }
-        let read = world.cluster.ask(self.at, None, |store| async move {
+        let read = world.cluster.send(self.at, None, |store| async move {
             download(store.get_object(&bucket, &key()).await?).await
         });
         match read.await {
-            Told::Answer(Ok((_, bytes))) if bytes == self.body => world.tally.count("dates: a slow PUT succeeded"),
-            Told::Answer(_) | Told::NotSent | Told::Crashed | Told::HungUp => {
-                complain_of_deletion(world, "the object of a slow PUT, or its blocks");
+            Response::Received(Ok((_, bytes))) if bytes == self.body => {
+                world.counters.count("dates: a slow PUT succeeded")
+            }
+            Response::Received(_) | Response::NotSent | Response::Crashed | Response::Abandoned => {
+                fail_early_deletion(world, "the object of a slow PUT, or its blocks");
             }
         }
     }

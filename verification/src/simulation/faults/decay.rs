@@ -1,7 +1,8 @@
-//! Files of one node are corrupted, truncated and lost, again and again and permanently.
+//! Repeatedly and permanently corrupts, truncates and deletes the files of one node.
 //!
-//! Three replicas tolerate that on one node. The node must repair itself from the others or stop serving. In the second case
-//! a new machine takes its place, as an operator would arrange, and no further file is damaged until the replacement is complete.
+//! Three replicas tolerate this on one node. The node must either repair itself from its peers or stop serving. If it
+//! stops, a new machine replaces it, as an operator would arrange, and no further file is damaged until the replacement
+//! is complete.
 
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use trellis_spec::layout::Layout;
 use super::relayout;
 use crate::simulation::World;
 
-/// The node whose files decay, and one that survives.
+/// The node whose files are damaged, and below it a node whose files are not.
 pub(crate) const VICTIM: usize = 0;
 const SURVIVOR: usize = 1;
 /// The longest that the node runs on a damaged file before it is restarted.
@@ -39,14 +40,14 @@ const FILES: [StoreFile; 5] = [
     StoreFile::Note,
 ];
 
-/// Damages one file after the other until then.
-pub(super) async fn again_and_again(world: &World, until: Duration) {
-    while world.dice.now() < until {
-        world.dice.pause(world.shape.calm).await;
+/// Damages one file after another until `until`.
+pub(super) async fn run(world: &World, until: Duration) {
+    while world.sim.now() < until {
+        world.sim.sleep_up_to(world.params.fault_gap).await;
         if elect_replacement(world).await || relayout::unsettled(world).is_some() {
             continue;
         }
-        match world.dice.percent(20) {
+        match world.sim.percent(20) {
             true => damage_block(world).await,
             false => damage_rows(world).await,
         }
@@ -59,26 +60,27 @@ pub(crate) async fn finish(world: &World) {
         if !elect_replacement(world).await {
             return;
         }
-        world.dice.wait(ELECTION_RETRY).await;
+        world.sim.sleep(ELECTION_RETRY).await;
     }
     world
         .journal
-        .complain("in peace, a lost node cannot be replaced".to_owned());
+        .fail("without faults, a lost node cannot be replaced".to_owned());
 }
 
 async fn damage_rows(world: &World) {
-    let (kind, damage) = (*world.dice.pick(&FILES), *world.dice.pick(&DAMAGES));
-    // Corruption of the very last commit before a crash cannot be told from a torn write. A start appends a record after it.
+    let (kind, damage) = (*world.sim.pick(&FILES), *world.sim.pick(&DAMAGES));
+    // Corruption of the last commit before a crash is indistinguishable from a torn write. A restart appends a record
+    // after it.
     let before = world.cluster.id(VICTIM);
     world.cluster.start(VICTIM);
     if world.cluster.id(VICTIM) != before {
         return;
     }
-    let seed = world.dice.between(0, u64::MAX);
+    let seed = world.sim.between(0, u64::MAX);
     let Some(path) = world.cluster.rows(VICTIM).damage(kind, damage, seed) else {
         return;
     };
-    world.tally.count(match (kind, damage) {
+    world.counters.count(match (kind, damage) {
         (StoreFile::Log, FileDamage::FlipBit) => "a bit was flipped in a log",
         (StoreFile::Log, FileDamage::OverwriteSector) => "a sector was overwritten in a log",
         (StoreFile::Log, FileDamage::Truncate) => "a segment was truncated",
@@ -88,13 +90,13 @@ async fn damage_rows(world: &World) {
     });
     world
         .journal
-        .harm(format!("{damage:?} of {} at node {VICTIM}", path.display()));
-    if world.dice.percent(70) {
-        world.dice.pause(RUNNING_MAX).await;
+        .log_fault(format!("{damage:?} of {} at node {VICTIM}", path.display()));
+    if world.sim.percent(70) {
+        world.sim.sleep_up_to(RUNNING_MAX).await;
     }
     world.cluster.start(VICTIM);
     if world.cluster.lists_corrupt_rows(VICTIM) {
-        world.tally.count("a node started with corrupt rows");
+        world.counters.count("a node started with corrupt rows");
     }
 }
 
@@ -110,14 +112,16 @@ async fn damage_block(world: &World) {
     if names.is_empty() {
         return;
     }
-    let name = *world.dice.pick(&names);
-    let is_damaged = match world.dice.percent(50) {
+    let name = *world.sim.pick(&names);
+    let is_damaged = match world.sim.percent(50) {
         true => disk.rot(name),
         false => disk.lose(name),
     };
     if is_damaged {
-        world.tally.count("a block file was damaged");
-        world.journal.harm(format!("block {name} is damaged at node {VICTIM}"));
+        world.counters.count("a block file was damaged");
+        world
+            .journal
+            .log_fault(format!("block {name} is damaged at node {VICTIM}"));
     }
 }
 
@@ -125,10 +129,10 @@ async fn damage_block(world: &World) {
 async fn elect_replacement(world: &World) -> bool {
     // A log that has lost its last commits looks intact. Only the peers notice.
     if world.cluster.is_rejected(VICTIM) {
-        world.tally.count("a node with a damaged log was rejected");
+        world.counters.count("a node with a damaged log was rejected");
         world
             .journal
-            .harm(format!("node {VICTIM} is rejected, and gets a new machine"));
+            .log_fault(format!("node {VICTIM} is rejected, and gets a new machine"));
         world.cluster.replace_machine(VICTIM);
         world.cluster.start(VICTIM);
     }
@@ -167,6 +171,6 @@ async fn elect_replacement(world: &World) -> bool {
     let outcome = world.cluster.elect(SURVIVOR, next).await;
     world
         .journal
-        .harm(format!("node {VICTIM} is to be replaced: {outcome:?}"));
+        .log_fault(format!("node {VICTIM} is to be replaced: {outcome:?}"));
     true
 }

@@ -1,6 +1,6 @@
-//! What goes wrong in a run: on purpose, or by a bug that was put there.
+//! The faults that a run injects into processes, links, disks, clocks and layouts.
 
 pub(super) mod decay;
-pub(super) mod harm;
+pub(super) mod inject;
 pub(super) mod relayout;
 pub(super) mod storm;

@@ -1,38 +1,38 @@
-//! Layouts that follow each other while all else goes wrong; and that the last one is there in peace.
+//! Changes the layout repeatedly during the other faults, and checks that the last transition finishes after them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use trellis_node::cluster::{ElectError, Elected, Layouts};
+use trellis_node::cluster::{ElectError, ElectionResult, Layouts};
 use trellis_spec::layout::{Layout, LayoutVersion, Member};
 
-use crate::simulation::design::setup::Weather;
-use crate::simulation::design::shape::{Clocks, Rot};
+use crate::simulation::config::params::{ClockSkew, Rot};
+use crate::simulation::config::setup::FaultProfile;
 use crate::simulation::{World, shards};
 
-/// As long as a transition may take in peace.
-const SETTLED_WITHIN: Duration = Duration::from_secs(120);
-/// The same where clocks were far ahead: a deletion that was begun by such a clock counts as abandoned only when its time has
-/// come, and until then the rows of its bucket wait.
-const SETTLED_WITHIN_AFTER_WILD_CLOCKS: Duration = Duration::from_secs(3 * 60 * 60);
+/// The time allowed for a transition once the faults have ended.
+const TIMEOUT: Duration = Duration::from_secs(120);
+/// The limit after large clock skew. A bucket deletion that was started by a clock far ahead is treated as abandoned
+/// only once its time has passed, and the bucket's rows wait until then.
+const TIMEOUT_AFTER_LARGE_SKEW: Duration = Duration::from_secs(3 * 60 * 60);
 
 const ELECTED: &str = "a layout was elected";
 
-/// Puts layouts up for election, at random nodes, sometimes at two at once.
-pub(crate) async fn again_and_again(world: &World, until: Duration) {
-    let dice = &world.dice;
-    while dice.now() < until && world.cluster.len() > 1 {
-        dice.pause(world.shape.between_layouts).await;
-        let at = dice.below(world.cluster.len());
-        if dice.percent(10) && world.cluster.is_up(at) && world.cluster.order_repairs(at).is_some() {
-            world.tally.count("an operator ordered repairs");
+/// Proposes layouts through random nodes, sometimes through two concurrently.
+pub(crate) async fn run(world: &World, until: Duration) {
+    let sim = &world.sim;
+    while sim.now() < until && world.cluster.len() > 1 {
+        sim.sleep_up_to(world.params.between_layouts).await;
+        let at = sim.below(world.cluster.len());
+        if sim.percent(10) && world.cluster.is_up(at) && world.cluster.request_repairs(at).is_some() {
+            world.counters.count("an operator requested repairs");
             world
                 .journal
-                .harm(format!("node {at} is to compare its copies and read its blocks"));
+                .log_fault(format!("node {at} starts anti-entropy repair and a scrub"));
         }
-        if dice.percent(20) {
-            let rival = dice.below(world.cluster.len());
+        if sim.percent(20) {
+            let rival = sim.below(world.cluster.len());
             tokio::join!(change(world, at), change(world, rival));
         } else {
             change(world, at).await;
@@ -43,10 +43,10 @@ pub(crate) async fn again_and_again(world: &World, until: Duration) {
 async fn change(world: &World, at: usize) {
     let Some(next) = candidate(world, at) else { return };
     let (version, replicas) = (next.version.0, next.replication_factor);
-    let moment = moment(world);
+    let coverage_event = coverage_event(world);
     let outcome = match world.cluster.elect(at, next).await {
-        Some(Ok(Elected::Won)) => ELECTED,
-        Some(Ok(Elected::Lost(_))) => "a layout lost its election",
+        Some(Ok(ElectionResult::Won)) => ELECTED,
+        Some(Ok(ElectionResult::Lost(_))) => "a layout lost its election",
         Some(Err(ElectError::Unfit(_))) => "a layout had to wait",
         Some(Err(
             ElectError::Unreached
@@ -54,34 +54,34 @@ async fn change(world: &World, at: usize) {
             | ElectError::Fenced(_)
             | ElectError::Changed
             | ElectError::Layouts(_),
-        )) => "an election did not end",
+        )) => "an election did not finish",
         None => "a candidate's node was down",
     };
-    world.tally.count(outcome);
+    world.counters.count(outcome);
     if outcome == ELECTED {
         shards::count_if_moving(world, "shards: a layout was elected during a move");
     }
-    if let Some(moment) = moment.filter(|_| outcome == ELECTED) {
-        world.tally.count(moment);
+    if let Some(coverage_event) = coverage_event.filter(|_| outcome == ELECTED) {
+        world.counters.count(coverage_event);
     }
-    world.journal.harm(format!(
+    world.journal.log_fault(format!(
         "layout {version} with {replicas} replicas, from node {at}: {outcome}"
     ));
 }
 
-/// What is worth telling of this moment, should a layout be elected in it.
-fn moment(world: &World) -> Option<&'static str> {
+/// The coverage event to count if a layout is elected in the cluster's current state.
+fn coverage_event(world: &World) -> Option<&'static str> {
     let all = || (0..world.cluster.len()).map(|at| world.cluster.layouts(at));
     let is_any_down = all().any(|layouts| layouts.is_none());
     match (is_moving(world), is_any_down) {
-        (true, true) => Some("a layout followed one that was being moved to, and a node was down"),
-        (true, false) => Some("a layout followed one that was being moved to"),
-        (false, true) if newest(world) > LayoutVersion(1) => Some("a transition had ended while a node was down"),
+        (true, true) => Some("a layout was elected during a transition, with a node down"),
+        (true, false) => Some("a layout was elected during a transition"),
+        (false, true) if newest(world) > LayoutVersion(1) => Some("a transition had finished while a node was down"),
         (false, _) => None,
     }
 }
 
-/// Does a node that is up need more than one layout?
+/// Whether any running node has more than one active layout.
 pub(crate) fn is_moving(world: &World) -> bool {
     let is_moving = |layouts: &Arc<Layouts>| {
         let known = layouts.now();
@@ -92,25 +92,25 @@ pub(crate) fn is_moving(world: &World) -> bool {
     (0..world.cluster.len()).any(|at| world.cluster.layouts(at).as_ref().is_some_and(is_moving))
 }
 
-/// The layout after the newest that a node knows, drawn for each partition again.
+/// A successor of the newest layout that a node knows, with a new random assignment of each partition.
 fn candidate(world: &World, at: usize) -> Option<Layout> {
-    let dice = &world.dice;
+    let sim = &world.sim;
     let known = world.cluster.layouts(at)?.now();
     let newest = known.peer.knowledge.newest()?;
     let members = world.cluster.members();
-    let (most, is_storm) = (world.shape.replicas_max(), world.shape.weather == Weather::Storm);
-    // What one disk lets rot must be elsewhere too.
-    let least = if world.shape.rot == Rot::OneNode {
+    let (most, is_storm) = (world.params.replicas_max(), world.params.profile == FaultProfile::Storm);
+    // Data that one disk corrupts must also be stored elsewhere.
+    let least = if world.params.rot == Rot::OneNode {
         3.min(most)
     } else {
         1
     };
-    let replicas = match is_storm && dice.percent(50) {
-        // Fewer have no minority that could lack anything.
+    let replicas = match is_storm && sim.percent(50) {
+        // With fewer replicas, there is no minority that could miss a write.
         true => most,
-        false => least + dice.below(most - least + 1),
+        false => least + sim.below(most - least + 1),
     };
-    let everywhere = dice.percent(30).then(|| draw_places(world, members.len(), replicas));
+    let everywhere = sim.percent(30).then(|| draw_places(world, members.len(), replicas));
     let places = |before: &Vec<u16>| match (&everywhere, is_storm) {
         (Some(everywhere), _) => everywhere.clone(),
         (None, false) => draw_places(world, members.len(), replicas),
@@ -129,7 +129,7 @@ fn candidate(world: &World, at: usize) -> Option<Layout> {
     })
 }
 
-/// Nodes that get nothing are taken to be away, and are not asked about the next layout.
+/// Marks the nodes without partitions as offline, so that they do not vote on the next layout.
 fn without(members: Vec<Member>, everywhere: &[u16]) -> Vec<Member> {
     let left_out = |(place, member): (u16, Member)| Member {
         role: member.role.when(!everywhere.contains(&place)),
@@ -141,54 +141,52 @@ fn without(members: Vec<Member>, everywhere: &[u16]) -> Vec<Member> {
 fn draw_places(world: &World, members: usize, replicas: usize) -> Vec<u16> {
     let mut places: Vec<u16> = (0..u16::try_from(members).unwrap_or(u16::MAX)).collect();
     while places.len() > replicas {
-        places.remove(world.dice.below(places.len()));
+        places.remove(world.sim.below(places.len()));
     }
     places
 }
 
-/// Places that have as few as possible in common with those before.
+/// Draws replicas that overlap as little as possible with those in `before`.
 fn draw_others(world: &World, before: &[u16], members: usize, replicas: usize) -> Vec<u16> {
     let mut places = draw_places(world, members, members);
     places.retain(|place| !before.contains(place));
     let mut stayed = before.to_vec();
     while places.len() > replicas {
-        places.remove(world.dice.below(places.len()));
+        places.remove(world.sim.below(places.len()));
     }
     while places.len() < replicas && !stayed.is_empty() {
-        places.push(stayed.remove(world.dice.below(stayed.len())));
+        places.push(stayed.remove(world.sim.below(stayed.len())));
     }
     places.sort_unstable();
     places
 }
 
-/// Without faults every transition is completed at every node.
+/// Waits until every node has completed every transition, which must happen once the faults have ended.
 pub(crate) async fn settle(world: &World) {
-    let began = world.dice.now();
-    let limit = match world.shape.clocks {
-        Clocks::Near => SETTLED_WITHIN,
-        Clocks::Wild => SETTLED_WITHIN_AFTER_WILD_CLOCKS,
+    let started = world.sim.now();
+    let limit = match world.params.clocks {
+        ClockSkew::Small => TIMEOUT,
+        ClockSkew::Large => TIMEOUT_AFTER_LARGE_SKEW,
     };
     while let Some(missing) = unsettled(world) {
-        if world.dice.now() - began > limit {
+        if world.sim.now() - started > limit {
             world
                 .journal
-                .complain(format!("in peace, a transition does not end: {missing}"));
+                .fail(format!("without faults, a transition does not finish: {missing}"));
             return;
         }
-        let waited = world.dice.now() - began;
+        let waited = world.sim.now() - started;
         world
-            .dice
-            .wait(waited.clamp(Duration::from_millis(500), Duration::from_secs(60)))
+            .sim
+            .sleep(waited.clamp(Duration::from_millis(500), Duration::from_secs(60)))
             .await;
     }
     if newest(world) > LayoutVersion(1) {
-        world
-            .tally
-            .count("the last of several layouts was the only one in the end");
+        world.counters.count("all older layouts were retired");
     }
 }
 
-/// Replicas of everything once all is settled.
+/// The replication factor of the newest layout. Call this after the transitions have finished.
 pub(crate) fn replicas(world: &World) -> u8 {
     let layouts = world.cluster.layouts(0);
     let known = layouts.map(|layouts| layouts.now());
@@ -201,7 +199,7 @@ fn newest(world: &World) -> LayoutVersion {
     all.map(|layouts| layouts.now().newest()).max().unwrap_or_default()
 }
 
-/// What is not settled, in words.
+/// Describes the unfinished transitions, if there are any.
 pub(super) fn unsettled(world: &World) -> Option<String> {
     let newest = newest(world);
     let mut waiting: BTreeMap<usize, usize> = BTreeMap::new();
@@ -223,5 +221,5 @@ pub(super) fn unsettled(world: &World) -> Option<String> {
             waiting.insert(at, open);
         }
     }
-    (!waiting.is_empty()).then(|| format!("partitions of layout {} that are open, by node: {waiting:?}", newest.0))
+    (!waiting.is_empty()).then(|| format!("unfinished partitions of layout {}, by node: {waiting:?}", newest.0))
 }

@@ -1,8 +1,8 @@
-//! What lies on the simulated disks, found by keys.
+//! Reads rows and blocks directly from the simulated disks.
 
 use std::sync::Arc;
 
-use trellis_node::cluster::{Known, decode};
+use trellis_node::cluster::{LayoutSnapshot, decode};
 use trellis_spec::layout::{Layout, LayoutVersion, Partition};
 use trellis_spec::register::Cell;
 use trellis_spec::row::{Block, Object, Row, RowKey, VersionId};
@@ -12,8 +12,8 @@ use crate::simulation::World;
 use crate::simulation::records::journal::scope;
 use crate::stored;
 
-/// What a node that is up knows of layouts.
-pub(crate) fn known(world: &World, at: usize) -> Option<Arc<Known>> {
+/// A node's knowledge of layouts, unless it is down.
+pub(crate) fn known(world: &World, at: usize) -> Option<Arc<LayoutSnapshot>> {
     Some(world.cluster.layouts(at)?.now())
 }
 
@@ -22,8 +22,8 @@ pub(super) fn nodes_of(world: &World, layout: &Layout, partition: Partition) -> 
     replicas.filter_map(|node| world.cluster.at(node)).collect()
 }
 
-/// What lies of a row on all disks, since whenever its nodes entered.
-pub(super) fn cells(world: &World, known: &Known, partition: Partition, row: &RowKey) -> Vec<Cell<Row>> {
+/// All durable copies of a row on all disks, whichever layout their nodes entered the partition with.
+pub(super) fn cells(world: &World, known: &LayoutSnapshot, partition: Partition, row: &RowKey) -> Vec<Cell<Row>> {
     let layouts = known.peer.knowledge.since(LayoutVersion::default());
     let versions: Vec<LayoutVersion> = layouts.map(|layout| layout.version).collect();
     let nodes = 0..world.cluster.len();
@@ -35,7 +35,7 @@ pub(super) fn cells(world: &World, known: &Known, partition: Partition, row: &Ro
     nodes.flat_map(of_node).collect()
 }
 
-/// What a crash would leave of a row.
+/// The durable state of a row on a node, which would survive a crash.
 pub(crate) fn cell(
     world: &World,
     at: usize,
@@ -52,8 +52,8 @@ pub(crate) fn floor(world: &World, at: usize, partition: Partition, entered: Lay
     stored.and_then(|stored| decode(&stored).ok()).unwrap_or(Stamp::ZERO)
 }
 
-/// Has a node the block and, for this version, the reference to it?
-pub(crate) fn keeps(world: &World, at: usize, partition: Partition, block: &Block, version: VersionId) -> bool {
+/// Whether a node has both the block's data and this version's reference to it.
+pub(crate) fn has_block(world: &World, at: usize, partition: Partition, block: &Block, version: VersionId) -> bool {
     let reference = stored::reference(partition, block.name, version);
     world.cluster.rows(at).durable(&reference).is_some() && has_data(world, at, block)
 }
@@ -78,10 +78,14 @@ pub(super) fn version_of(cell: &Cell<Row>) -> Option<VersionId> {
     object_of(cell).map(|object| object.version)
 }
 
-/// What the history calls the object of a row in the bucket that nobody deletes.
+/// The name in the history of the object that a row of the main bucket stores.
 pub(super) fn name_of(world: &World, row: &RowKey) -> String {
-    let scope = world.journal.lasting().map(|bucket| scope(&bucket)).unwrap_or_default();
-    // The table, and the identity of the bucket.
+    let scope = world
+        .journal
+        .main_bucket()
+        .map(|bucket| scope(&bucket))
+        .unwrap_or_default();
+    // Skip the table tag and the bucket ID.
     let key = row.get(17..).unwrap_or_default();
     format!("{scope}{}", String::from_utf8_lossy(key))
 }

@@ -1,6 +1,6 @@
 //! Finds the shard that stores a row, from the shard maps and fences on the simulated disks.
 
-use trellis_node::cluster::{Known, decode, shard_map_in};
+use trellis_node::cluster::{LayoutSnapshot, decode, shard_map_in};
 use trellis_s3api::bucket::BucketInfo;
 use trellis_spec::flaw::Sound;
 use trellis_spec::layout::{Layout, Partition};
@@ -37,9 +37,14 @@ impl Location {
 
 /// The newest map on any disk, under the layouts in `known`. The map may not have been chosen yet. Its shards have all
 /// acknowledged writes nevertheless, because a range is handed over only after it has been transferred.
-pub(super) fn stored_map(world: &World, known: &Known, bucket: &BucketInfo) -> ShardMap {
+pub(super) fn stored_map(world: &World, known: &LayoutSnapshot, bucket: &BucketInfo) -> ShardMap {
     let id = BucketId(bucket.id.0);
-    let Some(layout) = known.peer.knowledge.newest().filter(|_| world.shape.sharding.is_some()) else {
+    let Some(layout) = known
+        .peer
+        .knowledge
+        .newest()
+        .filter(|_| world.params.sharding.is_some())
+    else {
         return ShardMap::single(id);
     };
     let address = Address::bucket(id);

@@ -1,19 +1,18 @@
-//! The disks of all nodes, held against what clients were told: the invariants that the model checks in every state
-//! (`model/src/worlds/rows/search/invariant.rs`), looked at again and again while layouts follow each other.
+//! Compares the disks of all nodes with the acknowledged operations, repeatedly while layouts change. These are the
+//! invariants that the model checks in every state (`model/src/worlds/rows/search/invariant.rs`).
 //!
-//! Short histories do not show a copy that is missing: nobody may happen to read where it should be. And the node mends
-//! it as soon as it compares its copies. So the simulation, which runs the whole cluster, looks at what is durable:
+//! A short history rarely reveals a missing replica: no client may read it before anti-entropy repair restores it. The
+//! simulation therefore checks the durable state directly:
 //!
-//! - what was acknowledged, or something newer, is on a majority of the oldest layout that no node ever knew to be retired;
-//! - a node that said that it is synced for a layout holds everything that was acknowledged before any node knew that
-//!   layout;
-//! - when a node dropped a row, every replica of the newest layout that it knows holds it;
-//! - blocks of what is acknowledged and current are, with their references, where rows would have to be;
-//! - when a node says that everything is at full redundancy, it is, and it has heard so from every node.
+//! - An acknowledged value, or a newer one, is on a majority of the oldest layout that no node has seen retired.
+//! - A node that reported itself synced for a layout holds every value acknowledged before any node knew that layout.
+//! - When a node drops a row, every replica in the newest layout that it knows holds the row.
+//! - The blocks of a current acknowledged object, and their references, satisfy the same rules as rows.
+//! - A report of full redundancy is true, and is based on evidence from every node.
 //!
-//! What a sound node does is not to look wrong here: where a look cannot know enough, it is content. A node that is down may
-//! have dropped rows for reasons that nobody else has heard of yet. That something was deleted is not held against disks. A
-//! look takes no time, draws nothing, and changes nothing.
+//! A correct node must never fail these checks, so a check passes if it has too little information. For example, a node
+//! that is down may have dropped rows for reasons that no other node knows yet. Deletes are not checked. An inspection
+//! takes no virtual time, draws no random number and changes nothing.
 
 mod acknowledged;
 mod disks;
@@ -25,7 +24,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use trellis_node::cluster::{Known, Redundancy};
+use trellis_node::cluster::{LayoutSnapshot, Redundancy};
 use trellis_spec::layout::{Layout, LayoutVersion, Partition};
 use trellis_spec::quorum::{NodeId, majority};
 use trellis_spec::row::{Address, Block, BucketId, Placement, RowKey, VersionId};
@@ -34,136 +33,133 @@ use trellis_spec::stamp::Stamp;
 use super::World;
 use super::records::ledger::Acknowledged;
 use crate::stored::blocks_of;
-use disks::{cell, cells, floor, has_data, keeps, known, name_of, nodes_of, stamp, version_of};
+use disks::{cell, cells, floor, has_block, has_data, known, name_of, nodes_of, stamp, version_of};
 use location::{Location, stored_map};
 
 pub(crate) use acknowledged::acknowledge;
 
-/// How often is looked whether anything has changed.
-const BETWEEN_LOOKS: Duration = Duration::from_millis(20);
-/// After so many such looks everything is looked at even if nothing has changed: rows are dropped in silence.
-const LOOKS_WITHOUT_CHANGE: u32 = 8;
-/// How often a node is asked how whole all copies are, about.
-const BETWEEN_QUESTIONS: Duration = Duration::from_millis(600);
-/// Where one thing is missing, so is another.
-const COMPLAINTS_MAX: usize = 3;
+/// The interval between two checks for changes.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// After this many checks without a change, everything is inspected anyway, because dropping a row is not a tracked
+/// change.
+const IDLE_POLLS_MAX: u32 = 8;
+/// The approximate interval between two requests for a redundancy report.
+const REPORT_INTERVAL: Duration = Duration::from_millis(600);
+/// One missing replica usually causes many failures.
+const FAILURES_MAX: usize = 3;
 
-/// What is remembered from look to look: facts that stay true, even if nodes forget them.
+/// The state kept between inspections: facts that stay true even if the nodes lose them.
 #[derive(Default)]
 pub(crate) struct Inspection {
-    /// What the node knows or knew that knew the newest layout.
-    newest: Option<Arc<Known>>,
-    /// The oldest layouts that some node has seen retired all before.
+    /// The knowledge of the node that has known the newest layout.
+    newest: Option<Arc<LayoutSnapshot>>,
+    /// For each partition, the oldest layout that no node has seen retired.
     oldest: BTreeMap<Partition, LayoutVersion>,
-    /// For which layouts nodes said that they are synced.
+    /// The newest layout for which each node has reported itself synced.
     synced: BTreeMap<(Partition, NodeId), LayoutVersion>,
-    /// Who held which row, since entering at which layout, and the newest that it knew when that was seen last.
+    /// Maps a row, its holder and the layout at which the holder entered to the newest layout that the holder knew when
+    /// it was last seen with the row.
     held: BTreeMap<(RowKey, usize, LayoutVersion), LayoutVersion>,
     changes: u64,
-    idle_looks: u32,
-    complaints: usize,
+    idle_polls: u32,
+    failures: usize,
 }
 
-/// The current content of a row, if it was acknowledged and is cut into blocks.
+/// The current value of a row, if it was acknowledged, with its blocks.
 struct Current<'a> {
     row: &'a RowKey,
-    told: &'a Acknowledged,
+    acked: &'a Acknowledged,
     version: VersionId,
     blocks: Vec<Block>,
 }
 
-/// The row of an object in the bucket that nobody deletes, and its partition.
+/// The row key of an object in the main bucket, given its name in the history.
 fn row_of(world: &World, name: &str) -> Option<RowKey> {
-    let bucket = world.journal.lasting()?;
+    let bucket = world.journal.main_bucket()?;
     let key = name.strip_prefix(&crate::simulation::records::journal::scope(&bucket))?;
     Some(Address::object(BucketId(bucket.id.0), 1, key.as_bytes()).key)
 }
 
-/// The partition of all rows of that bucket, as long as it has not been split.
+/// The partition of all rows of the main bucket, as long as it has not been split.
 pub(crate) fn partition_of(world: &World, layout: &Layout) -> Option<Partition> {
-    let bucket = world.journal.lasting()?;
+    let bucket = world.journal.main_bucket()?;
     Some(Placement::Index(BucketId(bucket.id.0), 0).partition(layout))
 }
 
-/// Looks again and again, until the flag is set.
-pub(crate) async fn go_on(world: &World, is_over: &Flag<bool>) {
+/// Inspects the disks repeatedly until `is_over` is set.
+pub(crate) async fn run(world: &World, is_over: &Flag<bool>) {
     let mut inspection = Inspection::default();
-    while !is_over.get() && inspection.complaints < COMPLAINTS_MAX {
-        world.dice.wait(BETWEEN_LOOKS).await;
-        inspection.glance(world);
+    while !is_over.get() && inspection.failures < FAILURES_MAX {
+        world.sim.sleep(POLL_INTERVAL).await;
+        inspection.inspect_if_changed(world);
     }
 }
 
-/// Asks nodes again and again how whole all copies are, until the flag is set.
-pub(crate) async fn question(world: &World, is_over: &Flag<bool>) {
+/// Requests redundancy reports from the nodes in turn, and checks them, until `is_over` is set.
+pub(crate) async fn poll_redundancy(world: &World, is_over: &Flag<bool>) {
     let mut at = 0;
     while !is_over.get() {
-        world.dice.wait(BETWEEN_QUESTIONS).await;
+        world.sim.sleep(REPORT_INTERVAL).await;
         at = (at + 1) % world.cluster.len();
-        if let Some(said) = world.cluster.redundancy(at).await {
-            let is_full = said.full_until_us.is_some();
-            world.tally.count(if is_full {
-                "a node said in a storm that everything is whole"
+        if let Some(report) = world.cluster.redundancy(at).await {
+            let is_full = report.full_until_us.is_some();
+            world.counters.count(if is_full {
+                "a node reported full redundancy in a storm"
             } else {
-                "a node said that something is missing"
+                "a node reported reduced redundancy"
             });
-            check_redundancy(world, at, &said);
+            check_redundancy(world, at, &report);
         }
     }
 }
 
-/// Holds what a node said of redundancy against the disks.
-pub(crate) fn check_redundancy(world: &World, at: usize, said: &Redundancy) {
+/// Compares a node's redundancy report with the disks.
+pub(crate) fn check_redundancy(world: &World, at: usize, report: &Redundancy) {
     let mut inspection = Inspection::default();
     inspection.learn(world);
-    let (Some(until_us), Some(newest)) = (said.full_until_us, inspection.newest.clone()) else {
+    let (Some(until_us), Some(newest)) = (report.full_until_us, inspection.newest.clone()) else {
         return;
     };
-    // A node that knows a newer layout may have dropped what this one wants.
+    // A node that knows a newer layout may have dropped data that the reported layout requires.
     let Some(layout) = newest
         .peer
         .knowledge
         .newest()
-        .filter(|layout| layout.version == said.layout)
+        .filter(|layout| layout.version == report.layout)
     else {
         return;
     };
     let has_role = |node: &NodeId| layout.partitions().any(|partition| layout.holds(*node, partition));
     let mut roles = layout.members.iter().map(|member| member.id).filter(has_role);
-    let silent = roles.find(|node| !said.nodes.contains_key(node));
+    let silent = roles.find(|node| !report.nodes.contains_key(node));
     if let Some(silent) = silent.and_then(|node| world.cluster.at(node)) {
-        world.journal.complain(format!(
-            "node {at} says that everything is whole, and has not heard from node {silent}"
+        world.journal.fail(format!(
+            "node {at} reports full redundancy without evidence from node {silent}"
         ));
     }
-    inspection.find_missing(
-        world,
-        layout,
-        until_us,
-        &format!("node {at} says that everything is whole"),
-    );
+    inspection.find_missing(world, layout, until_us, &format!("node {at} reports full redundancy"));
 }
 
 impl Inspection {
-    /// Looks at everything as it is now.
-    pub(crate) fn see(&mut self, world: &World) {
+    /// Checks all invariants on the current state.
+    pub(crate) fn inspect(&mut self, world: &World) {
         self.learn(world);
-        self.look(world);
+        self.check_all(world);
     }
 
-    /// Looks, if there may be anything new to see.
-    fn glance(&mut self, world: &World) {
+    /// Checks the invariants if anything may have changed.
+    fn inspect_if_changed(&mut self, world: &World) {
         let before = (self.oldest.clone(), self.synced.clone(), self.changes);
         self.learn(world);
         self.changes = world.ledger.changes();
         let is_new = (&before.0, &before.1, before.2) != (&self.oldest, &self.synced, self.changes);
-        self.idle_looks = if is_new { 0 } else { self.idle_looks + 1 };
-        if self.idle_looks.is_multiple_of(LOOKS_WITHOUT_CHANGE) {
-            self.look(world);
+        self.idle_polls = if is_new { 0 } else { self.idle_polls + 1 };
+        if self.idle_polls.is_multiple_of(IDLE_POLLS_MAX) {
+            self.check_all(world);
         }
     }
 
-    /// Takes in what nodes know now.
+    /// Merges in the nodes' current knowledge of layouts.
     fn learn(&mut self, world: &World) {
         for at in 0..world.cluster.len() {
             let Some(known) = known(world, at) else { continue };
@@ -186,8 +182,8 @@ impl Inspection {
         }
     }
 
-    /// Looks at everything.
-    fn look(&mut self, world: &World) {
+    /// Checks every row in the ledger.
+    fn check_all(&mut self, world: &World) {
         let Some(newest) = self.newest.clone() else { return };
         let Some(layout) = newest.peer.knowledge.newest() else {
             return;
@@ -198,38 +194,38 @@ impl Inspection {
                 row,
                 has_moved,
             },
-            told,
+            acked,
         ) in self.ledger(world, layout)
         {
-            self.look_at_majority(world, partition, &row, &told);
+            self.check_majority(world, partition, &row, &acked);
             if !has_moved {
-                self.look_at_synced(world, partition, &row, &told);
-                self.look_at_dropped(world, partition, &row, &told);
+                self.check_synced(world, partition, &row, &acked);
+                self.check_dropped(world, partition, &row, &acked);
             }
-            if let Some(current) = self.current(world, partition, &row, &told) {
-                self.look_at_blocks(world, layout, &current);
+            if let Some(current) = self.current(world, partition, &row, &acked) {
+                self.check_blocks(world, layout, &current);
             }
         }
     }
 
     /// The rows in the ledger, each at its current location.
     fn ledger(&self, world: &World, layout: &Layout) -> Vec<(Location, Vec<Acknowledged>)> {
-        let (Some(known), Some(bucket)) = (&self.newest, world.journal.lasting()) else {
+        let (Some(known), Some(bucket)) = (&self.newest, world.journal.main_bucket()) else {
             return Vec::new();
         };
         let (map, rows) = (stored_map(world, known, &bucket), world.ledger.rows().into_iter());
-        rows.map(|(row, told)| (Location::of(&map, layout, row), told))
+        rows.map(|(row, acked)| (Location::of(&map, layout, row), acked))
             .collect()
     }
 
-    /// The oldest active layout, as the best informed know it.
+    /// The oldest active layout, according to the best-informed node.
     fn oldest(&self, partition: Partition) -> Option<&Layout> {
         let oldest = self.oldest.get(&partition)?;
         self.newest.as_ref()?.peer.knowledge.layout(*oldest)
     }
 
-    fn look_at_majority(&mut self, world: &World, partition: Partition, row: &RowKey, told: &[Acknowledged]) {
-        let (Some(last), Some(oldest)) = (told.last(), self.oldest(partition)) else {
+    fn check_majority(&mut self, world: &World, partition: Partition, row: &RowKey, acked: &[Acknowledged]) {
+        let (Some(last), Some(oldest)) = (acked.last(), self.oldest(partition)) else {
             return;
         };
         let version = oldest.version;
@@ -239,7 +235,7 @@ impl Inspection {
             .filter(|at| self.holds(world, **at, partition, version, row, last.stamp));
         let count = holders.count();
         if count < majority(replicas.len()) {
-            self.complain(
+            self.fail(
                 world,
                 row,
                 &format!(
@@ -250,17 +246,17 @@ impl Inspection {
         }
     }
 
-    fn look_at_synced(&mut self, world: &World, partition: Partition, row: &RowKey, told: &[Acknowledged]) {
+    fn check_synced(&mut self, world: &World, partition: Partition, row: &RowKey, acked: &[Acknowledged]) {
         for (at, version) in self.synced_nodes(world, partition) {
-            let before = told.iter().rev().find(|told| told.under < version);
-            if let Some(told) = before
-                && !self.holds(world, at, partition, version, row, told.stamp)
+            let before = acked.iter().rev().find(|acked| acked.under < version);
+            if let Some(acked) = before
+                && !self.holds(world, at, partition, version, row, acked.stamp)
             {
-                self.complain(
+                self.fail(
                     world,
                     row,
                     &format!(
-                        "node {at} says that it is synced for layout {}, and lacks {told}",
+                        "node {at} reports itself synced for layout {}, but is missing {acked}",
                         version.0
                     ),
                 );
@@ -268,7 +264,8 @@ impl Inspection {
         }
     }
 
-    /// Who said so, and has had the partition ever since.
+    /// The nodes that reported themselves synced and have owned the partition ever since, with the layout of each
+    /// report.
     fn synced_nodes(&self, world: &World, partition: Partition) -> Vec<(usize, LayoutVersion)> {
         let newest = self.newest.as_ref().and_then(|known| known.peer.knowledge.newest());
         let Some(newest) = newest else { return Vec::new() };
@@ -284,7 +281,7 @@ impl Inspection {
             .collect()
     }
 
-    fn look_at_dropped(&mut self, world: &World, partition: Partition, row: &RowKey, told: &[Acknowledged]) {
+    fn check_dropped(&mut self, world: &World, partition: Partition, row: &RowKey, acked: &[Acknowledged]) {
         for at in 0..world.cluster.len() {
             let Some(known) = known(world, at) else { continue };
             let Some(entered) = known.peer.knowledge.entered(known.peer.me, partition) else {
@@ -295,41 +292,42 @@ impl Inspection {
                 self.held.insert(holder, known.newest());
                 continue;
             }
-            // A node that heard of a layout meanwhile may have dropped it before, because of an older one.
+            // If the node has learned a layout in the meantime, it may have dropped the row earlier, because of an
+            // older one.
             if let Some(seen) = self.held.remove(&holder) {
-                world.tally.count("a row was dropped by who had left");
+                world.counters.count("a former owner dropped a row");
                 if seen == known.newest() {
-                    self.look_for_what_was_dropped(world, at, &known, partition, row, told);
+                    self.check_new_owners(world, at, &known, partition, row, acked);
                 }
             }
         }
     }
 
-    fn look_for_what_was_dropped(
+    fn check_new_owners(
         &mut self,
         world: &World,
         at: usize,
-        known: &Known,
+        known: &LayoutSnapshot,
         partition: Partition,
         row: &RowKey,
-        told: &[Acknowledged],
+        acked: &[Acknowledged],
     ) {
         let Some(layout) = known.peer.knowledge.newest() else {
             return;
         };
-        let Some(told) = told.iter().rev().find(|told| told.under < layout.version) else {
+        let Some(acked) = acked.iter().rev().find(|acked| acked.under < layout.version) else {
             return;
         };
         let newest = self.newest.as_ref().map_or(layout.version, |known| known.newest());
         for owner in nodes_of(world, layout, partition) {
             let node = world.cluster.id(owner);
             let stayed = self.entered(node, partition, newest) == self.entered(node, partition, layout.version);
-            if stayed && !self.holds(world, owner, partition, layout.version, row, told.stamp) {
-                self.complain(
+            if stayed && !self.holds(world, owner, partition, layout.version, row, acked.stamp) {
+                self.fail(
                     world,
                     row,
                     &format!(
-                        "node {at} dropped it, and node {owner}, a replica of layout {}, lacks {told}",
+                        "node {at} dropped it, and node {owner}, a replica of layout {}, is missing {acked}",
                         layout.version.0
                     ),
                 );
@@ -337,57 +335,57 @@ impl Inspection {
         }
     }
 
-    /// The newest content of a row on any disk, if a client was told of it.
+    /// The newest value of a row on any disk, if it was acknowledged.
     fn current<'a>(
         &self,
         world: &World,
         partition: Partition,
         row: &'a RowKey,
-        told: &'a [Acknowledged],
+        acked: &'a [Acknowledged],
     ) -> Option<Current<'a>> {
         let cells = cells(world, self.newest.as_ref()?, partition, row);
         let newest = cells.into_iter().max_by_key(stamp)?;
         let version = version_of(&newest)?;
-        let told = told.iter().find(|told| told.version == Some(version))?;
+        let acked = acked.iter().find(|acked| acked.version == Some(version))?;
         let blocks = blocks_of(&newest);
         Some(Current {
             row,
-            told,
+            acked,
             version,
             blocks,
         })
     }
 
-    fn look_at_blocks(&mut self, world: &World, newest: &Layout, current: &Current<'_>) {
+    fn check_blocks(&mut self, world: &World, newest: &Layout, current: &Current<'_>) {
         for block in &current.blocks {
             let partition = newest.block_partition_of(&block.name.0);
             let Some(oldest) = self.oldest(partition) else { continue };
             let (version, replicas) = (oldest.version, nodes_of(world, oldest, partition));
             let holders = replicas.iter().filter(|at| {
                 let is_down = !world.cluster.is_up(**at);
-                is_down || keeps(world, **at, partition, block, current.version)
+                is_down || has_block(world, **at, partition, block, current.version)
             });
             let count = holders.count();
             if count < majority(replicas.len()) {
-                self.complain(
+                self.fail(
                     world,
                     current.row,
                     &format!(
-                        "block {} of {} is, with its reference, at {count} of {replicas:?}, the replicas of layout {}, the \
-                         oldest active one",
-                        block.name, current.told, version.0
+                        "block {} of {} is, with its reference, at {count} of {replicas:?}, the replicas of layout {}, \
+                         the oldest active one",
+                        block.name, current.acked, version.0
                     ),
                 );
             }
             for (at, version) in self.synced_nodes(world, partition) {
-                let is_due = current.told.under < version && world.cluster.is_up(at);
+                let is_due = current.acked.under < version && world.cluster.is_up(at);
                 if is_due && !has_data(world, at, block) {
-                    self.complain(
+                    self.fail(
                         world,
                         current.row,
                         &format!(
-                            "node {at} says that it is synced for layout {}, and lacks block {} of {}",
-                            version.0, block.name, current.told
+                            "node {at} reports itself synced for layout {}, but is missing block {} of {}",
+                            version.0, block.name, current.acked
                         ),
                     );
                 }
@@ -395,33 +393,33 @@ impl Inspection {
         }
     }
 
-    /// Everything that was acknowledged until then is at every replica of a layout.
-    fn find_missing(&mut self, world: &World, layout: &Layout, until_us: u64, who: &str) {
+    /// Checks that every replica in `layout` holds everything that was acknowledged before `until_us`.
+    fn find_missing(&mut self, world: &World, layout: &Layout, until_us: u64, context: &str) {
         for (
             Location {
                 partition,
                 row,
                 has_moved,
             },
-            told,
+            acked,
         ) in self.ledger(world, layout)
         {
-            let Some(told) = told.iter().rev().find(|told| told.at_us < until_us) else {
+            let Some(acked) = acked.iter().rev().find(|acked| acked.at_us < until_us) else {
                 continue;
             };
             for at in nodes_of(world, layout, partition) {
-                if !has_moved && !self.holds(world, at, partition, layout.version, &row, told.stamp) {
-                    self.complain(world, &row, &format!("{who}, and node {at} lacks {told}"));
+                if !has_moved && !self.holds(world, at, partition, layout.version, &row, acked.stamp) {
+                    self.fail(world, &row, &format!("{context}, but node {at} is missing {acked}"));
                 }
             }
-            let current = self.current(world, partition, &row, std::slice::from_ref(told));
+            let current = self.current(world, partition, &row, std::slice::from_ref(acked));
             for block in current.iter().flat_map(|current| &current.blocks) {
                 for at in nodes_of(world, layout, layout.block_partition_of(&block.name.0)) {
                     if !has_data(world, at, block) {
-                        self.complain(
+                        self.fail(
                             world,
                             &row,
-                            &format!("{who}, and node {at} lacks block {} of {told}", block.name),
+                            &format!("{context}, but node {at} is missing block {} of {acked}", block.name),
                         );
                     }
                 }
@@ -429,7 +427,7 @@ impl Inspection {
         }
     }
 
-    /// Since which layout a node that this one names has had the partition without a break.
+    /// The layout since which a node has owned the partition continuously, up to layout `version`.
     fn entered(&self, node: NodeId, partition: Partition, version: LayoutVersion) -> Option<LayoutVersion> {
         let knowledge = &self.newest.as_ref()?.peer.knowledge;
         let run = knowledge
@@ -439,7 +437,8 @@ impl Inspection {
         run.last().map(|layout| layout.version)
     }
 
-    /// Has a replica of a layout this value on its disk, or a newer one, or forgotten that something newer was deleted?
+    /// Whether a replica in layout `version` has a value at or above `least` on its disk, or has purged a newer
+    /// tombstone.
     fn holds(
         &self,
         world: &World,
@@ -458,10 +457,10 @@ impl Inspection {
         }
     }
 
-    fn complain(&mut self, world: &World, row: &RowKey, what: &str) {
-        self.complaints += 1;
-        if self.complaints <= COMPLAINTS_MAX {
-            world.journal.complain_of(name_of(world, row), what.to_owned());
+    fn fail(&mut self, world: &World, row: &RowKey, what: &str) {
+        self.failures += 1;
+        if self.failures <= FAILURES_MAX {
+            world.journal.fail_key(name_of(world, row), what.to_owned());
         }
     }
 }

@@ -13,7 +13,7 @@ use trellis_s3api::store::items::{
 
 use crate::k2v::{Backend, Failure, nanos};
 use crate::simulation::clients::session::Session;
-use crate::simulation::cluster::Told;
+use crate::simulation::cluster::Response;
 
 /// Sends each request to the store of a random node.
 pub(super) struct SimulatedBackend<'a> {
@@ -34,23 +34,23 @@ impl SimulatedBackend<'_> {
         F: Future<Output = Result<T, StoreError>> + Send + 'static,
     {
         let (world, name) = (&self.session.world, self.bucket.clone());
-        let told = self
+        let response = self
             .session
-            .ask(world.dice.below(world.cluster.len()), |store| async move {
+            .send(world.sim.below(world.cluster.len()), |store| async move {
                 let bucket = store.bucket(&name).await?;
                 request(store, bucket).await
             });
-        match told.await {
-            Told::Answer(Ok(response)) => Ok(response),
-            Told::Answer(Err(
+        match response.await {
+            Response::Received(Ok(response)) => Ok(response),
+            Response::Received(Err(
                 error @ (StoreError::OutcomeUnknown
                 | StoreError::Unavailable(_)
                 | StoreError::SlowDown
                 | StoreError::StorageFull),
             )) => Err(Failure::Unknown(error.to_string())),
-            Told::Answer(Err(error)) => Err(Failure::Unexpected(error.to_string())),
-            Told::NotSent => Err(Failure::NotSent("the node is down".to_owned())),
-            Told::Crashed | Told::HungUp => Err(Failure::Unknown("no response".to_owned())),
+            Response::Received(Err(error)) => Err(Failure::Unexpected(error.to_string())),
+            Response::NotSent => Err(Failure::NotSent("the node is down".to_owned())),
+            Response::Crashed | Response::Abandoned => Err(Failure::Unknown("no response".to_owned())),
         }
     }
 }
@@ -61,7 +61,7 @@ impl Backend for SimulatedBackend<'_> {
     }
 
     async fn sleep(&self, duration: Duration) {
-        self.session.world.dice.wait(duration).await;
+        self.session.world.sim.sleep(duration).await;
     }
 
     async fn write(&self, writes: Vec<ItemWrite>) -> Result<(), Failure> {

@@ -9,25 +9,25 @@ use trellis_s3api::store::ObjectStore;
 use trellis_s3api::store::items::{ItemKey, ItemStore, ItemWrite};
 
 use crate::simulation::World;
-use crate::simulation::clients::fleeting::bucket_name;
-use crate::simulation::clients::session::{Manners, Session};
-use crate::simulation::cluster::Told;
+use crate::simulation::clients::session::{Session, WaitMode};
+use crate::simulation::clients::transient::bucket_name;
+use crate::simulation::cluster::Response;
 
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// About the number of sequential flushes in the deletion of a bucket.
 const DELETION_FLUSHES: u32 = 6;
 
 pub(super) async fn race_repeatedly(world: &World, until: Duration) {
-    let session = Session::new(0, world, Manners::Hasty);
-    for number in (0..).take_while(|_| world.dice.now() < until) {
-        world.dice.pause(PAUSE_MAX).await;
+    let session = Session::new(0, world, WaitMode::MayAbandon);
+    for number in (0..).take_while(|_| world.sim.now() < until) {
+        world.sim.sleep_up_to(PAUSE_MAX).await;
         let name = bucket_name(&format!("race-{number}"));
         let origin = session.origin(None);
-        let created = session.ask(
+        let created = session.send(
             node(world),
             |store| async move { store.create_bucket(&origin, &name).await },
         );
-        if let Told::Answer(Ok(bucket)) = created.await {
+        if let Response::Received(Ok(bucket)) = created.await {
             race(&session, &bucket).await;
         }
     }
@@ -36,31 +36,31 @@ pub(super) async fn race_repeatedly(world: &World, until: Duration) {
 async fn race(session: &Session, bucket: &BucketInfo) {
     let world = &session.world;
     // Otherwise the racing write is also the first one, which prepares the bucket for items.
-    if world.dice.percent(70) {
+    if world.sim.percent(70) {
         write(session, bucket, None).await;
     }
     let insert = async {
-        world.dice.pause(DELETION_FLUSHES * world.shape.flush).await;
+        world.sim.sleep_up_to(DELETION_FLUSHES * world.params.flush).await;
         write(session, bucket, Some(Bytes::from_static(b"live"))).await
     };
     let delete = async {
-        world.dice.pause(world.shape.flush).await;
+        world.sim.sleep_up_to(world.params.flush).await;
         let (origin, bucket) = (session.origin(None), bucket.clone());
-        let deleted = session.ask(node(world), |store| async move {
+        let deleted = session.send(node(world), |store| async move {
             store.delete_bucket(&origin, &bucket).await
         });
         deleted.await
     };
     match tokio::join!(insert, delete) {
-        (true, Told::Answer(Ok(()))) => {
+        (true, Response::Received(Ok(()))) => {
             let name = &bucket.name;
             world
                 .journal
-                .complain(format!("{name} was deleted, although an item in it was acknowledged"));
+                .fail(format!("{name} was deleted, although an item in it was acknowledged"));
         }
-        (false, Told::Answer(Ok(()))) => world.tally.count("k2v: a bucket's deletion prevented an insert"),
-        (true, Told::Answer(Err(StoreError::BucketNotEmpty))) => {
-            world.tally.count("k2v: an insert prevented a bucket's deletion");
+        (false, Response::Received(Ok(()))) => world.counters.count("k2v: a bucket's deletion prevented an insert"),
+        (true, Response::Received(Err(StoreError::BucketNotEmpty))) => {
+            world.counters.count("k2v: an insert prevented a bucket's deletion");
         }
         _ => {}
     }
@@ -70,7 +70,7 @@ async fn race(session: &Session, bucket: &BucketInfo) {
 async fn write(session: &Session, bucket: &BucketInfo, value: Option<Bytes>) -> bool {
     let (world, bucket) = (&session.world, bucket.clone());
     let key = ItemKey {
-        partition: world.dice.below(100).to_string(),
+        partition: world.sim.below(100).to_string(),
         sort: "item".to_owned(),
     };
     let writes = vec![ItemWrite {
@@ -78,13 +78,13 @@ async fn write(session: &Session, bucket: &BucketInfo, value: Option<Bytes>) -> 
         token: None,
         value,
     }];
-    let written = session.ask(
+    let written = session.send(
         node(world),
         |store| async move { store.write_items(&bucket, writes).await },
     );
-    matches!(written.await, Told::Answer(Ok(())))
+    matches!(written.await, Response::Received(Ok(())))
 }
 
 fn node(world: &World) -> usize {
-    world.dice.below(world.cluster.len())
+    world.sim.below(world.cluster.len())
 }

@@ -10,62 +10,62 @@ use std::time::Duration;
 
 use trellis_node::testing::simulation::Simulation;
 
-use super::checks::{healing, wholeness};
-use super::clients::session::{Manners, Session};
-use super::faults::{harm, relayout};
-use super::records::account::Account;
+use super::checks::{recovery, redundancy};
+use super::clients::session::{Session, WaitMode};
+use super::faults::{inject, relayout};
+use super::records::reporter::Reporter;
 use super::{Ending, Run, Setup, World};
 use crate::k2v::{self, Log, Plan, nanos};
 use backend::SimulatedBackend;
 
-/// The name under which a [`Tally`](super::Tally) counts the operations of the K2V workload.
+/// The name under which a [`Counters`](super::Tally) counts the operations of the K2V workload.
 pub const ITEM_OPERATIONS: &str = "operations on K2V items";
 /// Longer than all tombstone ages and clock errors.
 const CLOCK_STEP: Duration = Duration::from_secs(2 * 24 * 60 * 60);
 
 pub(super) async fn scenario(setup: Setup, simulation: Simulation, world: World) -> Run {
-    healing::begin(&world).await;
-    let bucket = world.journal.lasting().expect("the bucket has been created");
-    let (log, skipped, shape) = (Log::default(), Cell::default(), &world.shape);
-    let session = |manners| {
+    recovery::set_up(&world).await;
+    let bucket = world.journal.main_bucket().expect("the bucket has been created");
+    let (log, skipped, params) = (Log::default(), Cell::default(), &world.params);
+    let session = |wait_mode| {
         let backend = SimulatedBackend {
-            session: Session::new(0, &world, manners),
+            session: Session::new(0, &world, wait_mode),
             bucket: &bucket.name,
             skipped: &skipped,
         };
         k2v::Session::new(backend, &log)
     };
-    let (clients, verifier) = (session(Manners::Hasty), session(Manners::Patient));
+    let (clients, verifier) = (session(WaitMode::MayAbandon), session(WaitMode::Forever));
     // Under faults, the first write can take most of a run.
-    if world.dice.percent(80) {
+    if world.sim.percent(80) {
         verifier.initialize().await;
     }
     let plan = Plan {
-        clients: shape.clients,
-        keys: shape.keys,
-        duration: shape.safety,
-        epoch: shape.epoch,
-        pause_max: shape.thinking,
+        clients: params.clients,
+        keys: params.keys,
+        duration: params.fault_time,
+        epoch: params.epoch,
+        pause_max: params.think_time,
         seed: simulation.draw(u64::MAX),
     };
-    let until = simulation.now() + shape.safety;
-    let faults = async {
+    let until = simulation.now() + params.fault_time;
+    let injection = async {
         tokio::join!(
             k2v::run_clients(&clients, plan),
             deletion::race_repeatedly(&world, until),
-            harm::go_on(world.clone(), until),
+            inject::run(world.clone(), until),
         );
-        harm::end(&world).await;
+        inject::end(&world).await;
         relayout::settle(&world).await;
     };
-    verifier.with_waiting_polls(faults).await;
+    verifier.with_waiting_polls(injection).await;
 
     // Reads repair replicas, so anti-entropy must finish before the first one.
-    wholeness::prove(&world).await;
+    redundancy::verify(&world).await;
     replicas::check_redundancy(&world, &bucket);
     verifier.verify().await;
     if relayout::replicas(&world) >= 3 {
-        let offline = world.dice.below(world.cluster.len());
+        let offline = world.sim.below(world.cluster.len());
         world.cluster.node(offline).crash();
         verifier.read_all().await;
         world.cluster.start(offline);
@@ -79,32 +79,32 @@ pub(super) async fn scenario(setup: Setup, simulation: Simulation, world: World)
 }
 
 fn conclude(setup: Setup, simulation: &Simulation, world: &World, log: &Log) -> Run {
-    world.tally.add(ITEM_OPERATIONS, log.operations());
+    world.counters.add(ITEM_OPERATIONS, log.operations());
     for (event, times) in log.events() {
-        world.tally.add(event, times);
+        world.counters.add(event, times);
     }
-    let harms = world.journal.harms();
-    let account = Account {
+    let faults = world.journal.faults();
+    let reporter = Reporter {
         history: &[],
-        harms: &harms,
+        faults: &faults,
     };
     // One clock dates a tombstone, and another one measures its age.
-    let clock_error = 2 * harm::clock_error_max(&world.shape);
-    let purge_age = Duration::from_secs(world.shape.limits.tombstone_age_s).saturating_sub(clock_error);
+    let clock_error = 2 * inject::clock_error_max(&world.params);
+    let purge_age = Duration::from_secs(world.params.limits.tombstone_age_s).saturating_sub(clock_error);
     let problems = log.problems(purge_age).into_iter();
-    let problems = problems.map(|problem| format!("{}\n{}", problem.description, account.harm_until(problem.time)));
-    let complaints = world.journal.complaints();
-    let faults = problems.chain(complaints.iter().map(ToString::to_string)).collect();
+    let problems = problems.map(|problem| format!("{}\n{}", problem.description, reporter.faults_until(problem.time)));
+    let failures = world.journal.failures();
+    let violations = problems.chain(failures.iter().map(ToString::to_string)).collect();
     Run {
         setup,
         ending: Ending::Regular,
         digest: simulation.digest(),
-        shape: format!("{:?}", world.shape),
+        params: format!("{:?}", world.params),
         virtual_time: simulation.now(),
         history: Vec::new(),
-        harms,
         faults,
+        violations,
         kinds: BTreeSet::new(),
-        tally: world.tally.clone(),
+        counters: world.counters.clone(),
     }
 }

@@ -30,14 +30,14 @@ pub(super) fn check_redundancy(world: &World, bucket: &BucketInfo) {
 
 /// All replicas must eventually store the same values and tombstones.
 pub(super) async fn await_convergence(world: &World, bucket: &BucketInfo) {
-    let deadline = world.dice.now() + CONVERGENCE_TIMEOUT;
+    let deadline = world.sim.now() + CONVERGENCE_TIMEOUT;
     while let Some(difference) = differences(world, bucket).first() {
-        if world.dice.now() > deadline {
+        if world.sim.now() > deadline {
             return difference.report(world, "the replicas do not converge");
         }
-        world.dice.wait(CHECK_INTERVAL).await;
+        world.sim.sleep(CHECK_INTERVAL).await;
     }
-    world.tally.count("k2v: the replicas converged");
+    world.counters.count("k2v: the replicas converged");
 }
 
 fn differences(world: &World, bucket: &BucketInfo) -> Vec<Difference> {
@@ -70,7 +70,7 @@ impl Difference {
             holders,
             replicas,
         } = self;
-        world.journal.complain(format!(
+        world.journal.fail(format!(
             "{context}: {value} is on the nodes {holders:?} of {replicas:?}"
         ));
     }

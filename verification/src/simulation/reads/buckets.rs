@@ -16,9 +16,9 @@ use trellis_s3api::store::ObjectStore;
 use super::OPERATOR;
 use crate::history::Condition;
 use crate::simulation::World;
-use crate::simulation::clients::fleeting::{Named, bucket_name};
-use crate::simulation::clients::session::{Manners, Session, Size, Spot};
-use crate::simulation::design::shape::LocalReads;
+use crate::simulation::clients::session::{ObjectPath, Session, Size, WaitMode};
+use crate::simulation::clients::transient::{BucketLookup, bucket_name};
+use crate::simulation::config::params::LocalReads;
 
 const CREATE_TRIES: usize = 5;
 /// An object in a content-addressed bucket appears only once, so its keys change more often than those of other buckets.
@@ -47,39 +47,39 @@ impl Bucket {
     }
 
     /// A key that clients currently write. Older keys are only read, so that their tombstones are purged.
-    pub(super) fn current_key(&self, world: &World) -> Spot {
+    pub(super) fn current_key(&self, world: &World) -> ObjectPath {
         self.key_in(world, 0)
     }
 
     /// A key that clients wrote recently.
-    pub(super) fn earlier_key(&self, world: &World) -> Spot {
-        self.key_in(world, world.dice.between(1, 3).into())
+    pub(super) fn earlier_key(&self, world: &World) -> ObjectPath {
+        self.key_in(world, world.sim.between(1, 3).into())
     }
 
-    fn key_in(&self, world: &World, epochs_ago: u128) -> Spot {
+    fn key_in(&self, world: &World, epochs_ago: u128) -> ObjectPath {
         let key = match self.kind {
             Kind::Unversioned | Kind::Versioned => {
                 let epoch = world.epoch().saturating_sub(epochs_ago);
-                format!("{epoch:04}/{:02}", world.dice.below(world.shape.keys))
+                format!("{epoch:04}/{:02}", world.sim.below(world.params.keys))
             }
             Kind::ContentAddressed(_) => {
-                let age = 4 * epochs_ago + u128::from(world.dice.between(0, 3));
-                let number = (world.dice.now().as_millis() / ADDRESS_INTERVAL.as_millis()).saturating_sub(age);
+                let age = 4 * epochs_ago + u128::from(world.sim.between(0, 3));
+                let number = (world.sim.now().as_millis() / ADDRESS_INTERVAL.as_millis()).saturating_sub(age);
                 let prefix = format!("{number:05}/");
                 let digits = Sha256::digest(content(&prefix)).into_iter();
                 digits.fold(prefix, |key, byte| format!("{key}{byte:02x}"))
             }
         };
         let bucket = self.info.clone();
-        Spot { bucket, key }
+        ObjectPath { bucket, key }
     }
 }
 
 /// The body that has the address of a content-addressed key, and its ETag.
-pub(super) fn addressed_body(world: &World, spot: &Spot) -> (Bytes, String) {
-    let body = content(spot.key.split_inclusive('/').next().unwrap_or_default());
+pub(super) fn addressed_body(world: &World, path: &ObjectPath) -> (Bytes, String) {
+    let body = content(path.key.split_inclusive('/').next().unwrap_or_default());
     let etag = Etag::of_md5(Md5::digest(&body).into()).as_str().to_owned();
-    world.journal.wrote(&etag, &body);
+    world.journal.add_body(&etag, &body);
     (body, etag)
 }
 
@@ -91,13 +91,13 @@ fn content(prefix: &str) -> Bytes {
 
 /// Offline reads have a weaker guarantee, so only some of the buckets allow them.
 pub(super) async fn create(world: &World, reads: LocalReads) -> Vec<Bucket> {
-    let session = Session::new(OPERATOR, world, Manners::Patient);
+    let session = Session::new(OPERATOR, world, WaitMode::Forever);
     let mut buckets = Vec::new();
-    let allow_delete = world.dice.percent(50);
+    let allow_delete = world.sim.percent(50);
     for (name, kind, offline_s) in [
         ("online", Kind::Unversioned, 0),
         ("offline", Kind::Unversioned, reads.offline_s),
-        ("versioned", Kind::Versioned, *world.dice.pick(&[0, 0, reads.offline_s])),
+        ("versioned", Kind::Versioned, *world.sim.pick(&[0, 0, reads.offline_s])),
         (
             "addressed",
             Kind::ContentAddressed(ContentAddressing { allow_delete }),
@@ -112,16 +112,16 @@ pub(super) async fn create(world: &World, reads: LocalReads) -> Vec<Bucket> {
         let mut change = bucket.consistency.change(&Settings::default());
         if kind == Kind::Versioned {
             // An object from before versioning has no current row.
-            let (spot, at) = (bucket.current_key(world), 0);
-            session.put(at, &spot, Size::Small, Condition::Always).await;
+            let (path, at) = (bucket.current_key(world), 0);
+            session.put(at, &path, Size::Small, Condition::Always).await;
             change.insert(Setting::Versioning, Versioning::Enabled.document());
         }
         configure(&session, &bucket.info, change).await;
         buckets.push(bucket);
     }
     // The bounds apply once no node has older settings in its cache.
-    let cached = Duration::from_millis(world.shape.limits.control_cache_ms);
-    world.dice.wait(cached).await;
+    let cached = Duration::from_millis(world.params.limits.control_cache_ms);
+    world.sim.sleep(cached).await;
     buckets
 }
 
@@ -147,8 +147,8 @@ async fn create_empty(session: &Session, name: &str, kind: Kind) -> BucketInfo {
                 }
             }
         };
-        session.ask(0, create).await;
-        if let Some(Named::Bucket(bucket)) = session.find_bucket(0, name).await {
+        session.send(0, create).await;
+        if let Some(BucketLookup::Bucket(bucket)) = session.find_bucket(0, name).await {
             return bucket;
         }
     }

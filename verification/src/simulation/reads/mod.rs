@@ -15,11 +15,11 @@ use futures_util::future::join_all;
 use trellis_node::testing::simulation::Simulation;
 use trellis_s3api::bucket::BucketInfo;
 
-use super::clients::session::{Manners, Session, Spot};
-use super::design::shape::LocalReads;
-use super::faults::{harm, relayout};
-use super::records::account::Account;
+use super::clients::session::{ObjectPath, Session, WaitMode};
+use super::config::params::LocalReads;
+use super::faults::{inject, relayout};
 use super::records::journal::scope;
+use super::records::reporter::Reporter;
 use super::{Ending, Run, Setup, World, shards};
 use crate::history::Outcome;
 use crate::history::reads::{Claim, Explanation, History};
@@ -53,28 +53,28 @@ pub(super) async fn scenario(setup: Setup, simulation: Simulation, world: World,
         history: Arc::default(),
     };
     let world = &workload.world;
-    let until = simulation.now() + outage::duration(reads) * u32::from(reads.has_outage) + world.shape.safety;
+    let until = simulation.now() + outage::duration(reads) * u32::from(reads.has_outage) + world.params.fault_time;
 
     // A writer mostly waits while its node is cut off, so each node also has a client that only reads.
-    let writers = (1..=world.shape.clients).map(|number| Client::new(number, &workload, Role::Writer));
-    let readers = (world.shape.clients + 1..).zip(0..world.cluster.len());
+    let writers = (1..=world.params.clients).map(|number| Client::new(number, &workload, Role::Writer));
+    let readers = (world.params.clients + 1..).zip(0..world.cluster.len());
     let readers = readers.map(|(number, node)| Client::new(number, &workload, Role::Reader(node)));
-    let crowd = simulation.node("clients");
-    let clients = join_all(writers.chain(readers).map(|client| crowd.run(client.run(until))));
-    let faults = async {
+    let client_host = simulation.node("clients");
+    let clients = join_all(writers.chain(readers).map(|client| client_host.run(client.run(until))));
+    let injection = async {
         if reads.has_outage {
             outage::run(&workload, reads).await;
         }
-        harm::go_on(world.clone(), until).await;
+        inject::run(world.clone(), until).await;
     };
     let active_key = |info: &BucketInfo| {
         let bucket = workload.buckets.iter().find(|bucket| bucket.info.id == info.id);
         bucket.map_or_else(|| world.key(0), |bucket| bucket.current_key(world).key)
     };
-    let work = Box::pin(async { tokio::join!(clients, faults) });
+    let work = Box::pin(async { tokio::join!(clients, injection) });
     let (ended, ()) = shards::with_operator(world, until, &active_key, work).await;
     assert!(ended.iter().all(Result::is_ok), "clients do not crash");
-    harm::end(world).await;
+    inject::end(world).await;
     relayout::settle(world).await;
     read_all_keys(&workload).await;
     conclude(setup, &simulation, &workload)
@@ -83,14 +83,14 @@ pub(super) async fn scenario(setup: Setup, simulation: Simulation, world: World,
 /// A final linearizable read shows whether the last local reads returned chosen values.
 async fn read_all_keys(workload: &Workload) {
     let (world, names) = (&workload.world, workload.world.journal.keys());
-    let session = Session::new(OPERATOR, world, Manners::Patient);
+    let session = Session::new(OPERATOR, world, WaitMode::Forever);
     for Bucket { info, .. } in &workload.buckets {
         for key in names.iter().filter_map(|name| name.strip_prefix(&scope(info))) {
             let (bucket, key) = (info.clone(), key.to_owned());
-            let (spot, at) = (Spot { bucket, key }, world.dice.below(world.cluster.len()));
-            if let Outcome::Unknown { why } = session.get(at, &spot).await {
+            let (path, at) = (ObjectPath { bucket, key }, world.sim.below(world.cluster.len()));
+            if let Outcome::Unknown { why } = session.get(at, &path).await {
                 let problem = format!("without faults, node {at} cannot read it: {why}");
-                world.journal.complain_of(spot.name(), problem);
+                world.journal.fail_key(path.name(), problem);
             }
         }
     }
@@ -98,37 +98,37 @@ async fn read_all_keys(workload: &Workload) {
 
 fn conclude(setup: Setup, simulation: &Simulation, workload: &Workload) -> Run {
     let world = &workload.world;
-    let (complaints, harms) = (world.journal.complaints(), world.journal.harms());
+    let (failures, faults) = (world.journal.failures(), world.journal.faults());
     let history = &mut *workload.history();
     history.operations = world.journal.take().0;
     let verdict = history.check();
-    let account = Account {
+    let reporter = Reporter {
         history: &history.operations,
-        harms: &harms,
+        faults: &faults,
     };
-    let mut faults = Vec::new();
+    let mut violations = Vec::new();
     for violation in &verdict.violations {
         let indices = violation.finding.operations.iter();
         let end = indices.filter_map(|index| history.operations[*index].answer).max();
-        let before = account.harm_until(Duration::from_nanos(end.unwrap_or(0)));
-        faults.push(format!("{}{before}", Explanation { violation, history }));
+        let before = reporter.faults_until(Duration::from_nanos(end.unwrap_or(0)));
+        violations.push(format!("{}{before}", Explanation { violation, history }));
     }
-    faults.extend(account.complaints(&complaints));
-    let (tally, undecided) = (world.tally.clone(), verdict.undecided.len());
-    tally.add("keys whose history was decided", verdict.keys - undecided);
-    tally.add("keys whose history was too entangled", undecided);
+    violations.extend(reporter.failures(&failures));
+    let (counters, undecided) = (world.counters.clone(), verdict.undecided.len());
+    counters.add("keys whose history was decided", verdict.keys - undecided);
+    counters.add("keys whose history was undecided", undecided);
     let kinds: BTreeSet<_> = verdict.violations.iter().map(|found| found.finding.kind).collect();
     Run {
         setup,
         ending: Ending::Regular,
         digest: simulation.digest(),
-        shape: format!("{:?}", world.shape),
+        params: format!("{:?}", world.params),
         virtual_time: simulation.now(),
         history: history.with_horizons(),
-        harms,
         faults,
+        violations,
         kinds,
-        tally,
+        counters,
     }
 }
 

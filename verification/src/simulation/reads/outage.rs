@@ -9,9 +9,9 @@ use super::buckets::{Bucket, Kind};
 use super::client::{Client, Role};
 use super::requests::{Read, Requester};
 use crate::history::Condition;
-use crate::simulation::clients::session::{Size, Spot};
-use crate::simulation::design::shape::LocalReads;
-use crate::simulation::faults::harm;
+use crate::simulation::clients::session::{ObjectPath, Size};
+use crate::simulation::config::params::LocalReads;
+use crate::simulation::faults::inject;
 
 /// The numbers of the additional clients, above those of all others.
 const READER: u32 = 100;
@@ -27,8 +27,8 @@ pub(super) fn duration(reads: LocalReads) -> Duration {
 }
 
 pub(super) async fn run(workload: &Workload, reads: LocalReads) {
-    let (world, dice) = (&workload.world, &workload.world.dice);
-    let (node, until) = (dice.below(world.cluster.len()), dice.now() + duration(reads));
+    let (world, sim) = (&workload.world, &workload.world.sim);
+    let (node, until) = (sim.below(world.cluster.len()), sim.now() + duration(reads));
     let reader = Client::new(READER, workload, Role::OfflineReader(node));
     let writer = Requester::new(WRITER, workload);
     let buckets = workload
@@ -36,14 +36,14 @@ pub(super) async fn run(workload: &Workload, reads: LocalReads) {
         .iter()
         .filter(|bucket| matches!(bucket.kind, Kind::Unversioned | Kind::Versioned));
     let cut = async {
-        dice.wait(MARGIN).await;
+        sim.sleep(MARGIN).await;
         join_all(buckets.clone().map(|bucket| put(&writer, node, bucket))).await;
-        harm::cut_off(world, node);
+        inject::cut_off(world, node);
         let writes = buckets.clone().map(|bucket| read_minority_write(&writer, node, bucket));
         tokio::join!(join_all(writes), async {
-            dice.wait(until.saturating_sub(dice.now())).await;
+            sim.sleep(until.saturating_sub(sim.now())).await;
             world.cluster.network().heal();
-            world.journal.harm("the outage ends".to_owned());
+            world.journal.log_fault("the outage ends".to_owned());
         });
     };
     tokio::join!(Box::pin(cut), Box::pin(reader.run(until)));
@@ -52,23 +52,23 @@ pub(super) async fn run(workload: &Workload, reads: LocalReads) {
 /// Reads a write that only the cut-off node holds, and then reads the key from a quorum. On keys that other clients keep
 /// writing, a violation of L1 is rarely visible, because such a write could have taken effect just before the next one.
 async fn read_minority_write(requester: &Requester, node: usize, bucket: &Bucket) {
-    let (world, spot) = (&requester.session.world, spot(bucket));
+    let (world, path) = (&requester.session.world, path(bucket));
     let read = async {
-        world.dice.wait(WRITE_DELAY).await;
-        requester.read(node, bucket, &spot, Read::Bounded).await;
+        world.sim.sleep(WRITE_DELAY).await;
+        requester.read(node, bucket, &path, Read::Bounded).await;
         let other = (node + 1) % world.cluster.len();
-        requester.read(other, bucket, &spot, Read::Linearizable).await;
+        requester.read(other, bucket, &path, Read::Linearizable).await;
     };
     tokio::join!(put(requester, node, bucket), read);
 }
 
 async fn put(requester: &Requester, node: usize, bucket: &Bucket) {
     let body = requester.session.body(Size::Small);
-    requester.put(node, &spot(bucket), body, Condition::Always).await;
+    requester.put(node, &path(bucket), body, Condition::Always).await;
 }
 
-fn spot(bucket: &Bucket) -> Spot {
-    Spot {
+fn path(bucket: &Bucket) -> ObjectPath {
+    ObjectPath {
         bucket: bucket.info.clone(),
         key: "outage".to_owned(),
     }

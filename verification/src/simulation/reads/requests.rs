@@ -20,8 +20,8 @@ use super::{Workload, search};
 use crate::history::reads::{LocalRead, Mode};
 use crate::history::{Action, Condition, Outcome};
 use crate::k2v::nanos;
-use crate::simulation::clients::session::{Manners, Session, Spot, download, key, write_condition};
-use crate::simulation::cluster::Told;
+use crate::simulation::clients::session::{ObjectPath, Session, WaitMode, download, key, write_condition};
+use crate::simulation::cluster::Response;
 use crate::simulation::faults::relayout;
 use crate::simulation::{World, shards};
 
@@ -30,7 +30,7 @@ pub(super) struct Requester {
     pub(super) session: Session,
     workload: Workload,
     /// The client's last response about each key.
-    last: Mutex<BTreeMap<String, Response>>,
+    last: Mutex<BTreeMap<String, LastResponse>>,
 }
 
 /// The guarantee that a client requests.
@@ -43,7 +43,7 @@ pub(super) enum Read {
 }
 
 #[derive(Clone)]
-struct Response {
+struct LastResponse {
     /// The index of the operation in the history.
     index: usize,
     token: SessionToken,
@@ -64,21 +64,21 @@ type Object = (ObjectInfo, Option<Vec<u8>>);
 impl Requester {
     pub(super) fn new(number: u32, workload: &Workload) -> Self {
         Requester {
-            session: Session::new(number, &workload.world, Manners::Hasty),
+            session: Session::new(number, &workload.world, WaitMode::MayAbandon),
             workload: workload.clone(),
             last: Mutex::default(),
         }
     }
 
     /// The ETag that the client last saw under a key.
-    pub(super) fn last_value(&self, spot: &Spot) -> Option<String> {
-        self.last().get(&spot.name())?.value.clone()
+    pub(super) fn last_value(&self, path: &ObjectPath) -> Option<String> {
+        self.last().get(&path.name())?.value.clone()
     }
 
     pub(super) async fn put(
         &self,
         at: usize,
-        spot: &Spot,
+        path: &ObjectPath,
         (body, value): (Bytes, String),
         condition: Condition,
     ) -> Outcome {
@@ -87,79 +87,79 @@ impl Requester {
             metadata: search::metadata(&self.workload, &value),
             condition: write_condition(&condition),
         };
-        let told = self.write(at, spot, |r| async move {
+        let response = self.write(at, path, |r| async move {
             let body = Body::from_bytes(body);
             r.store.put_object(&r.origin, &r.bucket, &r.key, put, body).await
         });
-        let (told, token) = told.await;
-        let (key, outcome) = (spot.name(), self.session.write_outcome(told, &condition));
-        self.record(spot, call, Action::Put { key, value, condition }, &outcome, token);
+        let (response, token) = response.await;
+        let (key, outcome) = (path.name(), self.session.write_outcome(response, &condition));
+        self.record(path, call, Action::Put { key, value, condition }, &outcome, token);
         outcome
     }
 
-    pub(super) async fn delete(&self, at: usize, spot: &Spot, condition: Condition) -> Outcome {
-        let (call, wanted) = (self.world().journal.now(), write_condition(&condition));
-        let told = self.write(at, spot, |r| async move {
-            r.store.delete_object(&r.origin, &r.bucket, &r.key, wanted).await
+    pub(super) async fn delete(&self, at: usize, path: &ObjectPath, condition: Condition) -> Outcome {
+        let (call, precondition) = (self.world().journal.now(), write_condition(&condition));
+        let response = self.write(at, path, |r| async move {
+            r.store.delete_object(&r.origin, &r.bucket, &r.key, precondition).await
         });
-        let (told, token) = told.await;
-        let (key, outcome) = (spot.name(), self.session.write_outcome(told, &condition));
-        self.record(spot, call, Action::Delete { key, condition }, &outcome, token);
+        let (response, token) = response.await;
+        let (key, outcome) = (path.name(), self.session.write_outcome(response, &condition));
+        self.record(path, call, Action::Delete { key, condition }, &outcome, token);
         outcome
     }
 
     /// Gives the row a new ballot. The ETag does not change, so the history records a linearizable read.
-    pub(super) async fn change_tags(&self, at: usize, spot: &Spot) -> Outcome {
+    pub(super) async fn change_tags(&self, at: usize, path: &ObjectPath) -> Outcome {
         let call = self.world().journal.now();
         let change = BesideChange::from([(tags::HEADER.to_owned(), Some(format!("at={call}")))]);
-        let told = self.write(at, spot, |r| async move {
+        let response = self.write(at, path, |r| async move {
             r.store.change_beside(&r.origin, &r.bucket, &r.key, change).await
         });
-        let (told, token) = told.await;
-        let outcome = match told {
+        let (response, token) = response.await;
+        let outcome = match response {
             // The current version can be deleted between the lookup and the change.
-            Told::Answer(Err(StoreError::NoSuchKey | StoreError::DeleteMarker { .. })) => Outcome::Failed {
+            Response::Received(Err(StoreError::NoSuchKey | StoreError::DeleteMarker { .. })) => Outcome::Failed {
                 why: "there was no object to tag".to_owned(),
             },
-            told @ (Told::Answer(_) | Told::NotSent | Told::Crashed | Told::HungUp) => {
-                self.read_outcome(spot, told.map(|info| (info, None)))
+            response @ (Response::Received(_) | Response::NotSent | Response::Crashed | Response::Abandoned) => {
+                self.read_outcome(path, response.map(|info| (info, None)))
             }
         };
-        self.record(spot, call, get(spot), &outcome, token);
+        self.record(path, call, get(path), &outcome, token);
         outcome
     }
 
-    pub(super) async fn search(&self, at: usize, spot: &Spot) -> Outcome {
-        search::page(&self.workload, &self.session, at, spot).await
+    pub(super) async fn search(&self, at: usize, path: &ObjectPath) -> Outcome {
+        search::page(&self.workload, &self.session, at, path).await
     }
 
     /// Sends a GET or a HEAD.
-    pub(super) async fn read(&self, at: usize, bucket: &Bucket, spot: &Spot, read: Read) -> Outcome {
-        let (call, previous) = (self.world().journal.now(), self.last().get(&spot.name()).cloned());
+    pub(super) async fn read(&self, at: usize, bucket: &Bucket, path: &ObjectPath, read: Read) -> Outcome {
+        let (call, previous) = (self.world().journal.now(), self.last().get(&path.name()).cloned());
         let guarantee = match read {
             Read::Linearizable => Guarantee::Linearizable,
             Read::Session => Guarantee::Session(previous.as_ref().map(|previous| previous.token)),
             Read::Bounded => Guarantee::Bounded,
             Read::ContentAddressed => Guarantee::ContentAddressed,
         };
-        let offline = matches!(read, Read::Bounded | Read::ContentAddressed).then(|| spot.bucket.name.clone());
-        let is_head = self.world().dice.percent(25);
-        let told = self
-            .send(at, spot, offline, move |r| observe(r, guarantee, is_head))
+        let offline = matches!(read, Read::Bounded | Read::ContentAddressed).then(|| path.bucket.name.clone());
+        let is_head = self.world().sim.percent(25);
+        let response = self
+            .send(at, path, offline, move |r| observe(r, guarantee, is_head))
             .await;
         let (mut token, mut staleness) = (None, None);
-        let told = told.and_then(|observed| {
+        let response = response.and_then(|observed| {
             (token, staleness) = (Some(observed.token), observed.staleness);
             observed.result
         });
-        let outcome = self.read_outcome(spot, told);
-        let index = self.record(spot, call, get(spot), &outcome, token);
+        let outcome = self.read_outcome(path, response);
+        let index = self.record(path, call, get(path), &outcome, token);
         if !matches!(outcome, Outcome::Found { .. } | Outcome::NotFound) {
             return outcome;
         }
         let previous = previous.filter(|_| read == Read::Session);
         if let (Some(previous), Some(token)) = (&previous, token) {
-            self.check_token(spot, previous.token, token, staleness.is_some());
+            self.check_token(path, previous.token, token, staleness.is_some());
         }
         let mode = match read {
             // Without an entry in the history, the read must be linearizable.
@@ -174,20 +174,20 @@ impl Requester {
         };
         match staleness {
             Some(staleness) => self.record_local_read(index, bucket, mode, staleness, &outcome),
-            None => self.world().tally.count("reads: a read fell back to a quorum"),
+            None => self.world().counters.count("reads: a read fell back to a quorum"),
         }
         outcome
     }
 
     /// Tokens order even concurrent writes and changes of tags, which the history cannot.
-    fn check_token(&self, spot: &Spot, sent: SessionToken, received: SessionToken, is_local: bool) {
+    fn check_token(&self, path: &ObjectPath, sent: SessionToken, received: SessionToken, is_local: bool) {
         let is_met = match (sent, received) {
             (SessionToken::Position { order: sent, .. }, SessionToken::Position { order, .. }) => order >= sent,
             (SessionToken::Quorum, _) | (_, SessionToken::Quorum) => false,
         };
         if is_local && !is_met {
             let problem = format!("L4 is violated: a local read with the token {sent} returned {received}");
-            self.world().journal.complain_of(spot.name(), problem);
+            self.world().journal.fail_key(path.name(), problem);
         }
     }
 
@@ -198,7 +198,7 @@ impl Requester {
             Mode::Offline => Duration::from_millis(bucket.consistency.offline_limit_ms()),
             Mode::ContentAddressed => Duration::MAX,
         };
-        world.tally.count(match mode {
+        world.counters.count(match mode {
             _ if matches!(bucket.kind, Kind::ContentAddressed(_)) => "reads: a content-addressed read was local",
             Mode::Offline if staleness > max_stale => "reads: a read was served offline",
             Mode::Bounded | Mode::Offline | Mode::ContentAddressed => "reads: a bounded read was local",
@@ -217,7 +217,7 @@ impl Requester {
                 relayout::is_moving(world),
             ),
         ] {
-            world.tally.add(event, has_occurred.into());
+            world.counters.add(event, has_occurred.into());
         }
         shards::count_if_moving(world, "reads: a read was local during a shard move");
         let (bound, staleness) = (nanos(bound), nanos(staleness));
@@ -229,35 +229,37 @@ impl Requester {
     async fn send<T, F>(
         &self,
         at: usize,
-        spot: &Spot,
+        path: &ObjectPath,
         offline: Option<BucketName>,
         work: impl FnOnce(Request) -> F,
-    ) -> Told<T>
+    ) -> Response<T>
     where
         T: Send + 'static,
         F: Future<Output = T> + Send + 'static,
     {
-        let (name, origin) = (spot.bucket.name.clone(), self.session.origin(None));
-        let told = self.session.ask(at, |store| {
+        let (name, origin) = (path.bucket.name.clone(), self.session.origin(None));
+        let response = self.session.send(at, |store| {
             let work = Box::pin(work(Request {
                 store: store.clone(),
                 origin,
-                bucket: spot.bucket.clone(),
-                key: key(spot),
+                bucket: path.bucket.clone(),
+                key: key(path),
             }));
             offline::scope(offline.into_iter().collect(), async move {
                 store.settings(&store.bucket(&name).await?).await?;
                 Ok(work.await)
             })
         });
-        match told.await {
-            Told::Answer(Err(StoreError::NoSuchBucket)) => {
-                let problem = format!("node {at} reports that {} does not exist", spot.bucket.name);
-                self.world().journal.complain(problem);
-                Told::NotSent
+        match response.await {
+            Response::Received(Err(StoreError::NoSuchBucket)) => {
+                let problem = format!("node {at} reports that {} does not exist", path.bucket.name);
+                self.world().journal.fail(problem);
+                Response::NotSent
             }
-            Told::Answer(Err(_)) => Told::NotSent,
-            told @ (Told::Answer(Ok(_)) | Told::NotSent | Told::Crashed | Told::HungUp) => told,
+            Response::Received(Err(_)) => Response::NotSent,
+            response @ (Response::Received(Ok(_)) | Response::NotSent | Response::Crashed | Response::Abandoned) => {
+                response
+            }
         }
     }
 
@@ -265,33 +267,40 @@ impl Requester {
     async fn write<T, F>(
         &self,
         at: usize,
-        spot: &Spot,
+        path: &ObjectPath,
         work: impl FnOnce(Request) -> F,
-    ) -> (Told<T>, Option<SessionToken>)
+    ) -> (Response<T>, Option<SessionToken>)
     where
         T: Send + 'static,
         F: Future<Output = Result<T, StoreError>> + Send + 'static,
     {
-        let told = self.send(at, spot, None, |r| with_write_token(work(r))).await;
+        let response = self.send(at, path, None, |r| with_write_token(work(r))).await;
         let mut received = None;
-        let told = told.and_then(|(result, token)| result.inspect(|_| received = Some(token)));
-        (told, received)
+        let response = response.and_then(|(result, token)| result.inspect(|_| received = Some(token)));
+        (response, received)
     }
 
     /// Compares the bytes with those that were written under the ETag.
-    fn read_outcome(&self, spot: &Spot, told: Told<Object>) -> Outcome {
+    fn read_outcome(&self, path: &ObjectPath, response: Response<Object>) -> Outcome {
         let journal = &self.world().journal;
-        self.session.read_outcome(told.map(|(info, bytes)| {
+        self.session.read_outcome(response.map(|(info, bytes)| {
             let value = info.etag.as_str().to_owned();
             if bytes.is_some_and(|bytes| journal.body(&value).is_none_or(|written| written != bytes)) {
-                journal.complain_of(spot.name(), format!("the bytes are not those of {value}"));
+                journal.fail_key(path.name(), format!("the bytes are not those of {value}"));
             }
             Outcome::Found { value }
         }))
     }
 
     /// Returns the index of the operation. After an error, the client keeps its previous token.
-    fn record(&self, spot: &Spot, call: u64, action: Action, outcome: &Outcome, token: Option<SessionToken>) -> usize {
+    fn record(
+        &self,
+        path: &ObjectPath,
+        call: u64,
+        action: Action,
+        outcome: &Outcome,
+        token: Option<SessionToken>,
+    ) -> usize {
         let value = match (&action, outcome) {
             (_, Outcome::Found { value }) | (Action::Put { value, .. }, _) => Some(value.clone()),
             _ => None,
@@ -299,7 +308,7 @@ impl Requester {
         let journal = &self.world().journal;
         let index = journal.record(self.session.number, call, action, outcome.clone());
         if let (Some(token), Outcome::Done | Outcome::Found { .. } | Outcome::NotFound) = (token, outcome) {
-            self.last().insert(spot.name(), Response { index, token, value });
+            self.last().insert(path.name(), LastResponse { index, token, value });
         }
         index
     }
@@ -308,13 +317,13 @@ impl Requester {
         &self.session.world
     }
 
-    fn last(&self) -> MutexGuard<'_, BTreeMap<String, Response>> {
+    fn last(&self) -> MutexGuard<'_, BTreeMap<String, LastResponse>> {
         self.last.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-fn get(spot: &Spot) -> Action {
-    let (key, condition) = (spot.name(), Condition::Always);
+fn get(path: &ObjectPath) -> Action {
+    let (key, condition) = (path.name(), Condition::Always);
     Action::Get { key, condition }
 }
 

@@ -7,7 +7,7 @@ use trellis_s3api::store::search::Search;
 
 use super::Workload;
 use crate::history::{Action, Entry, Outcome};
-use crate::simulation::clients::session::{Session, Spot};
+use crate::simulation::clients::session::{ObjectPath, Session};
 use crate::simulation::records::journal::scope;
 
 const QUERY: &str = "`x-amz-meta-colour` = \"red\"";
@@ -25,25 +25,25 @@ pub(super) fn metadata(workload: &Workload, etag: &str) -> Metadata {
 }
 
 /// Requests one page, which starts at the bucket's first key or right after the given one.
-pub(super) async fn page(workload: &Workload, session: &Session, at: usize, spot: &Spot) -> Outcome {
-    let (world, bucket, scope) = (&workload.world, spot.bucket.clone(), scope(&spot.bucket));
-    let (call, after) = (world.journal.now(), *world.dice.pick(&["", spot.key.as_str()]));
+pub(super) async fn page(workload: &Workload, session: &Session, at: usize, path: &ObjectPath) -> Outcome {
+    let (world, bucket, scope) = (&workload.world, path.bucket.clone(), scope(&path.bucket));
+    let (call, after) = (world.journal.now(), *world.sim.pick(&["", path.key.as_str()]));
     let search = Search {
         prefix: String::new(),
         from: format!("{after}\0"),
-        limit: *world.dice.pick(&[1, 3, 1000, 1000]),
+        limit: *world.sim.pick(&[1, 3, 1000, 1000]),
         filter: Some(Filter::parse(QUERY).expect("the query is valid")),
     };
-    let told = session.ask(at, |store| async move {
+    let response = session.send(at, |store| async move {
         store.search(&store.bucket(&bucket.name).await?, search).await
     });
-    let outcome = session.read_outcome(told.await.map(|page| {
+    let outcome = session.read_outcome(response.await.map(|page| {
         let entries = page.objects.iter().map(|object| Entry {
             key: format!("{scope}{}", object.listed.key),
             value: object.listed.etag.as_str().to_owned(),
         });
         let (entries, until): (Vec<_>, _) = (entries.collect(), page.next.map(|next| last_key_before(&next)));
-        world.tally.add("reads: a search found an object", entries.len());
+        world.counters.add("reads: a search found an object", entries.len());
         let until = until.map(|key| format!("{scope}{key}"));
         Outcome::Page { entries, until }
     }));

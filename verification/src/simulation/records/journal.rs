@@ -1,4 +1,4 @@
-//! What was asked, told, written and done in a run.
+//! The record of a run: requests and responses, bodies, injected faults and failed checks.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
@@ -12,29 +12,29 @@ use trellis_spec::shard::ShardMap;
 
 use crate::history::{Action, Operation, Outcome};
 
-/// The name of the bucket that nobody deletes.
-pub(crate) const LASTING: &str = "lasting";
+/// The name of the bucket that no client deletes.
+pub(crate) const MAIN_BUCKET: &str = "lasting";
 
-/// Something that was done to the cluster.
+/// An injected fault, or another change to the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Harm {
-    /// When, since the run began.
+pub struct InjectedFault {
+    /// The time since the start of the run.
     pub at: Duration,
-    /// What.
+    /// The description.
     pub what: String,
 }
 
-/// Something that is wrong, no matter what else was told.
+/// A violation that a check detected directly, without the history.
 #[derive(Clone, Debug)]
-pub(crate) struct Complaint {
-    /// When it was noticed.
+pub(crate) struct FailedCheck {
+    /// When it was detected.
     pub(crate) at: Duration,
-    /// The key that it is about, if it is about one.
+    /// The key concerned, if any.
     pub(crate) key: Option<String>,
     what: String,
 }
 
-impl Display for Complaint {
+impl Display for FailedCheck {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match &self.key {
             Some(key) => write!(f, "{:?}: key {key:?}: {}", self.at, self.what),
@@ -43,26 +43,26 @@ impl Display for Complaint {
     }
 }
 
-impl Display for Harm {
+impl Display for InjectedFault {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         write!(f, "{:>11.6} s  {}", self.at.as_secs_f64(), self.what)
     }
 }
 
-/// The journal of a run. Clones are the same journal.
+/// The journal of a run. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct Journal {
     simulation: Simulation,
-    notes: Arc<Mutex<Notes>>,
+    state: Arc<Mutex<State>>,
 }
 
 #[derive(Default)]
-struct Notes {
+struct State {
     last: u64,
     history: Vec<Operation>,
-    complaints: Vec<Complaint>,
-    harms: Vec<Harm>,
-    /// The body that goes with each entity tag.
+    failures: Vec<FailedCheck>,
+    faults: Vec<InjectedFault>,
+    /// The body for each ETag.
     bodies: BTreeMap<String, Bytes>,
     buckets: BTreeMap<BucketId, BucketInfo>,
     /// The last recorded map of each bucket.
@@ -73,22 +73,22 @@ impl Journal {
     pub(crate) fn new(simulation: &Simulation) -> Self {
         Journal {
             simulation: simulation.clone(),
-            notes: Arc::default(),
+            state: Arc::default(),
         }
     }
 
-    /// Nanoseconds since the run began. No two moments are the same: what happened earlier is known to.
+    /// Nanoseconds since the start of the run. Every call returns a greater value, so the order of events is preserved.
     pub(crate) fn now(&self) -> u64 {
         let now = u64::try_from(self.simulation.now().as_nanos()).unwrap_or(u64::MAX);
-        let mut notes = self.notes();
-        notes.last = now.max(notes.last + 1);
-        notes.last
+        let mut state = self.state();
+        state.last = now.max(state.last + 1);
+        state.last
     }
 
-    /// Writes down an operation that began at `call` and is over now. Returns its index in the history.
+    /// Records an operation that started at `call` and has just finished. Returns its index in the history.
     pub(crate) fn record(&self, client: u32, call: u64, action: Action, outcome: Outcome) -> usize {
         let answer = Some(self.now());
-        let history = &mut self.notes().history;
+        let history = &mut self.state().history;
         history.push(Operation {
             client,
             call,
@@ -99,73 +99,73 @@ impl Journal {
         history.len() - 1
     }
 
-    /// Writes down what is wrong, no matter what else was told.
-    pub(crate) fn complain(&self, what: String) {
-        self.note(None, what);
+    /// Records a failed check.
+    pub(crate) fn fail(&self, what: String) {
+        self.add_failure(None, what);
     }
 
-    /// The same of a key, whose operations are then told with it.
-    pub(crate) fn complain_of(&self, key: String, what: String) {
-        self.note(Some(key), what);
+    /// Records a failed check that concerns a key. The report will include the operations on that key.
+    pub(crate) fn fail_key(&self, key: String, what: String) {
+        self.add_failure(Some(key), what);
     }
 
-    fn note(&self, key: Option<String>, what: String) {
+    fn add_failure(&self, key: Option<String>, what: String) {
         let at = self.simulation.now();
-        self.notes().complaints.push(Complaint { at, key, what });
+        self.state().failures.push(FailedCheck { at, key, what });
     }
 
-    pub(crate) fn complaints(&self) -> Vec<Complaint> {
-        self.notes().complaints.clone()
+    pub(crate) fn failures(&self) -> Vec<FailedCheck> {
+        self.state().failures.clone()
     }
 
-    /// Writes down what was done to the cluster.
-    pub(crate) fn harm(&self, what: String) {
+    /// Records an injected fault, or another change to the cluster.
+    pub(crate) fn log_fault(&self, what: String) {
         let at = self.simulation.now();
-        self.notes().harms.push(Harm { at, what });
+        self.state().faults.push(InjectedFault { at, what });
     }
 
-    /// Remembers which bytes an entity tag stands for.
-    pub(crate) fn wrote(&self, tag: &str, body: &Bytes) {
-        self.notes().bodies.insert(tag.to_owned(), body.clone());
+    /// Records the body that has this ETag.
+    pub(crate) fn add_body(&self, tag: &str, body: &Bytes) {
+        self.state().bodies.insert(tag.to_owned(), body.clone());
     }
 
-    /// The bytes that an entity tag stands for.
+    /// The body that was recorded for an ETag.
     pub(crate) fn body(&self, tag: &str) -> Option<Bytes> {
-        self.notes().bodies.get(tag).cloned()
+        self.state().bodies.get(tag).cloned()
     }
 
-    /// Remembers a bucket.
-    pub(crate) fn met(&self, bucket: &BucketInfo) {
-        self.notes().buckets.insert(bucket.id, bucket.clone());
+    /// Records a bucket that a client created or found.
+    pub(crate) fn add_bucket(&self, bucket: &BucketInfo) {
+        self.state().buckets.insert(bucket.id, bucket.clone());
     }
 
-    /// A bucket is as if nobody had ever met it.
-    pub(crate) fn forget(&self, bucket: &BucketInfo) {
-        self.notes().buckets.remove(&bucket.id);
+    /// Removes a bucket from the record.
+    pub(crate) fn remove_bucket(&self, bucket: &BucketInfo) {
+        self.state().buckets.remove(&bucket.id);
     }
 
     /// Records a bucket's shard map, and returns the previous one.
     pub(crate) fn replace_shard_map(&self, map: &ShardMap) -> ShardMap {
-        let previous = self.notes().shard_maps.insert(BucketId(map.bucket().0), map.clone());
+        let previous = self.state().shard_maps.insert(BucketId(map.bucket().0), map.clone());
         previous.unwrap_or_else(|| ShardMap::single(map.bucket()))
     }
 
-    /// The bucket that nobody deletes.
-    pub(crate) fn lasting(&self) -> Option<BucketInfo> {
+    /// The bucket that no client deletes.
+    pub(crate) fn main_bucket(&self) -> Option<BucketInfo> {
         self.buckets()
             .into_iter()
-            .find(|bucket| bucket.name.as_str() == LASTING)
+            .find(|bucket| bucket.name.as_str() == MAIN_BUCKET)
     }
 
-    /// Every bucket that anybody met.
+    /// Every bucket that a client created or found.
     pub(crate) fn buckets(&self) -> Vec<BucketInfo> {
-        self.notes().buckets.values().cloned().collect()
+        self.state().buckets.values().cloned().collect()
     }
 
-    /// Every key that anybody asked for by name.
+    /// Every key that a request named explicitly.
     pub(crate) fn keys(&self) -> Vec<String> {
-        let notes = self.notes();
-        let named = notes.history.iter().filter_map(|operation| match &operation.action {
+        let state = self.state();
+        let named = state.history.iter().filter_map(|operation| match &operation.action {
             Action::Get { key, .. } | Action::Put { key, .. } | Action::Delete { key, .. } => Some(key.clone()),
             Action::List { .. } => None,
         });
@@ -175,33 +175,33 @@ impl Journal {
         keys
     }
 
-    /// When something was written down last, of which a run that broke off has nothing later.
+    /// The time of the latest entry, which is the best estimate of when an aborted run ended.
     pub(crate) fn latest(&self) -> Duration {
-        let notes = self.notes();
-        let harmed = notes.harms.last().map_or(Duration::ZERO, |harm| harm.at);
-        harmed.max(Duration::from_nanos(notes.last))
+        let state = self.state();
+        let last_fault = state.faults.last().map_or(Duration::ZERO, |fault| fault.at);
+        last_fault.max(Duration::from_nanos(state.last))
     }
 
-    pub(crate) fn harms(&self) -> Vec<Harm> {
-        self.notes().harms.clone()
+    pub(crate) fn faults(&self) -> Vec<InjectedFault> {
+        self.state().faults.clone()
     }
 
-    /// History and complaints.
+    /// Removes and returns the history and the descriptions of the failed checks.
     pub(crate) fn take(&self) -> (Vec<Operation>, Vec<String>) {
-        let mut notes = self.notes();
-        let complaints = std::mem::take(&mut notes.complaints);
+        let mut state = self.state();
+        let failures = std::mem::take(&mut state.failures);
         (
-            std::mem::take(&mut notes.history),
-            complaints.iter().map(Complaint::to_string).collect(),
+            std::mem::take(&mut state.history),
+            failures.iter().map(FailedCheck::to_string).collect(),
         )
     }
 
-    fn notes(&self) -> MutexGuard<'_, Notes> {
-        self.notes.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// What the names of a bucket's keys begin with.
+/// The prefix of a bucket's keys in the history.
 pub(crate) fn scope(bucket: &BucketInfo) -> String {
     let id: String = bucket.id.0.iter().take(4).map(|byte| format!("{byte:02x}")).collect();
     format!("{id}/")

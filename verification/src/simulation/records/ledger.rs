@@ -1,4 +1,4 @@
-//! What clients were told of, row by row: a node that holds less has lost something.
+//! The acknowledged values of each row. A replica set that holds only older values has lost data.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
@@ -10,59 +10,59 @@ use trellis_spec::stamp::Stamp;
 
 use crate::history::report::tag;
 
-/// A value that a client was told of.
+/// A value that a client wrote successfully or read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Acknowledged {
-    /// Its entity tag.
+    /// Its ETag.
     pub(crate) tag: String,
-    /// Which write of it, if only one is known.
+    /// The version that stores it, if only one is known.
     pub(crate) version: Option<VersionId>,
-    /// The lowest ballot under which it was seen on some disk: what settles it gives it higher ones, of which the client was
-    /// not told.
+    /// The lowest ballot under which any disk was seen to hold it. Settling the row assigns higher ballots, which were
+    /// not acknowledged.
     pub(crate) stamp: Stamp,
-    /// The newest layout that any node knew by then: it was acknowledged under this one or an older one.
+    /// The newest layout that any node knew at the time. The value was acknowledged under this layout or an older one.
     pub(crate) under: LayoutVersion,
-    /// When, by a clock that is right.
+    /// The time of the acknowledgement, by the correct clock.
     pub(crate) at_us: u64,
 }
 
 impl Display for Acknowledged {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        write!(f, "{} (told under layout {})", tag(&self.tag), self.under.0)
+        write!(f, "{} (acknowledged under layout {})", tag(&self.tag), self.under.0)
     }
 }
 
-/// The ledger of a run. Clones are the same.
+/// The ledger of a run. Clones share their state.
 #[derive(Clone, Default)]
 pub(crate) struct Ledger(Arc<Mutex<Entries>>);
 
 #[derive(Default)]
 struct Entries {
     rows: BTreeMap<RowKey, Vec<Acknowledged>>,
-    /// By row and entity tag.
+    /// The lowest ballot seen for each row and ETag.
     lowest: BTreeMap<(RowKey, String), Stamp>,
     changes: u64,
 }
 
 impl Ledger {
-    /// Writes down what a client was told of a row, unless something newer was acknowledged before.
-    pub(crate) fn note(&self, row: RowKey, told: Acknowledged) {
+    /// Records an acknowledged value of a row, unless a newer one was already acknowledged.
+    pub(crate) fn record(&self, row: RowKey, acked: Acknowledged) {
         let mut entries = self.entries();
         let known = entries.rows.entry(row).or_default();
-        if known.last().is_none_or(|last| last.stamp < told.stamp) {
-            known.push(told);
+        if known.last().is_none_or(|last| last.stamp < acked.stamp) {
+            known.push(acked);
             entries.changes += 1;
         }
     }
 
-    /// The node that told a client of this value knew no newer layout than this one.
-    pub(crate) fn told_under(&self, tag: &str, newest: LayoutVersion) {
+    /// Records that the node that acknowledged this value knew no layout newer than `newest`.
+    pub(crate) fn limit_layout(&self, tag: &str, newest: LayoutVersion) {
         let mut entries = self.entries();
-        let told = entries.rows.values_mut().flatten().filter(|told| told.tag == tag);
-        told.for_each(|told| told.under = newest.min(told.under));
+        let acked = entries.rows.values_mut().flatten().filter(|acked| acked.tag == tag);
+        acked.for_each(|acked| acked.under = newest.min(acked.under));
     }
 
-    /// A value of a row was seen on a disk under this ballot; the lowest of all these is returned.
+    /// Records that a disk holds a value under this ballot, and returns the lowest ballot recorded for the value.
     pub(crate) fn lowest(&self, row: &RowKey, tag: &str, stamp: Stamp) -> Stamp {
         let mut entries = self.entries();
         let lowest = entries.lowest.entry((row.clone(), tag.to_owned())).or_insert(stamp);
@@ -70,17 +70,17 @@ impl Ledger {
         *lowest
     }
 
-    /// Every row with what was told of it, oldest first.
+    /// Every row with its acknowledged values, oldest first.
     pub(crate) fn rows(&self) -> Vec<(RowKey, Vec<Acknowledged>)> {
         let entries = self.entries();
         entries
             .rows
             .iter()
-            .map(|(row, told)| (row.clone(), told.clone()))
+            .map(|(row, acked)| (row.clone(), acked.clone()))
             .collect()
     }
 
-    /// How often it has changed.
+    /// The number of values that have been recorded.
     pub(crate) fn changes(&self) -> u64 {
         self.entries().changes
     }

@@ -1,8 +1,8 @@
-//! What is written down of a run, and what is told of it.
+//! The records that a run keeps, and the reports that are built from them.
 
-pub(super) mod account;
+pub(super) mod counters;
 pub(super) mod journal;
 pub(super) mod ledger;
 pub(super) mod recording;
-pub(super) mod tally;
-pub(super) mod watch;
+pub(super) mod reporter;
+pub(super) mod traffic;

@@ -6,52 +6,58 @@ use trellis_model::trace::Part;
 use trellis_node::trace::Recorder;
 use trellis_spec::quorum::NodeId;
 
-/// A life of a simulated node records no more than this; what comes on top is left out.
-const LIFE_MAX_BYTES: usize = 1 << 30;
+/// The size limit for the trace of one incarnation of a node. Further records are dropped.
+const TRACE_MAX_BYTES: usize = 1 << 30;
 
-/// The recorders of all lives of all nodes, if anybody records.
+/// The recorders of all incarnations of all nodes, or `None` if recording is off.
 #[derive(Clone)]
-pub(crate) struct Recording(Option<Arc<Mutex<Vec<Life>>>>);
+pub(crate) struct Recording(Option<Arc<Mutex<Vec<Incarnation>>>>);
 
-struct Life {
+struct Incarnation {
     node: NodeId,
     number: u64,
     recorder: Arc<Recorder>,
 }
 
 impl Recording {
-    /// Nobody records.
+    /// Records nothing.
     pub(crate) fn off() -> Self {
         Recording(None)
     }
 
-    /// Everything is recorded, up to the last step before a crash.
+    /// Records everything, up to the last step before a crash.
     pub(crate) fn on() -> Self {
         Recording(Some(Arc::default()))
     }
 
-    /// The recorder for the next life of a node.
+    /// Creates the recorder for the next incarnation of a node.
     pub(crate) fn begin(&self, node: NodeId) -> Option<Arc<Recorder>> {
-        let mut lives = self.0.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner);
-        let number = 1 + lives.iter().filter(|life| life.node == node).count() as u64;
-        let recorder = Recorder::new(node, number, LIFE_MAX_BYTES, 100);
-        let life = Life {
+        let mut incarnations = self.0.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner);
+        let number = 1 + incarnations
+            .iter()
+            .filter(|incarnation| incarnation.node == node)
+            .count() as u64;
+        let recorder = Recorder::new(node, number, TRACE_MAX_BYTES, 100);
+        let incarnation = Incarnation {
             node,
             number,
             recorder: recorder.clone(),
         };
-        lives.push(life);
+        incarnations.push(incarnation);
         Some(recorder)
     }
 
-    /// What was recorded, as it would lie in a folder.
+    /// Takes the recorded traces, named as the files in a trace directory would be.
     pub(crate) fn take(&self) -> Vec<Part> {
-        let Some(lives) = &self.0 else { return Vec::new() };
-        let lives = lives.lock().unwrap_or_else(PoisonError::into_inner);
-        let part = |life: &Life| {
-            let name = format!("{:016x}-{:010}.trace", life.node.0, life.number);
-            Part::named(name, [life.recorder.opening(0), life.recorder.take()].concat())
+        let Some(incarnations) = &self.0 else { return Vec::new() };
+        let incarnations = incarnations.lock().unwrap_or_else(PoisonError::into_inner);
+        let part = |incarnation: &Incarnation| {
+            let name = format!("{:016x}-{:010}.trace", incarnation.node.0, incarnation.number);
+            Part::named(
+                name,
+                [incarnation.recorder.opening(0), incarnation.recorder.take()].concat(),
+            )
         };
-        lives.iter().map(part).collect()
+        incarnations.iter().map(part).collect()
     }
 }

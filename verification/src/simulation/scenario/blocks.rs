@@ -1,123 +1,128 @@
-//! The one block that all clients of a scenario write.
+//! The single block that all clients of a scenario write.
 //!
-//! Messages to keep it wait on the stage like those about rows, and after each step the disks are held against what the
-//! model's nodes have of it.
+//! The interceptor holds requests to store the block, like those for rows. After each step, the disks are compared with
+//! the model's replicas.
 //!
-//! What a read may find is judged there under one layout for every version, as in the model, and under several for what clients
-//! were told. No data may lie anywhere without a reference or a mark.
+//! With one layout, the blocks of every version that a read may return are checked, as in the model. With several, only
+//! those of acknowledged versions are. No node may have data without a reference or a mark.
 //!
-//! # What is approximate
+//! # Approximations
 //!
-//! - Who copies has found an object with the same bytes. It was deleted and collected before the first step.
-//! - A node that crashes while it stores a block does so as soon as the first half is on disk, and comes back at once.
-//! - Where the partition of the block moves, what nodes hold is not compared: the model's new owners take references in one by
-//!   one, a node does when it has heard from a majority. The object's row is on one more node, and messages about it pass at
-//!   once, since the model writes it in one step.
-//! - Nodes part, with that reason, where data are to be looked at without the block's lock.
-//! - Uploads in parts are not staged. A node settles the row of an object before it gives its upload up, so it is never where the
-//!   model's worlds with such an upload begin.
+//! - A client that copies has opened an object with the same bytes, which was deleted and collected before the first
+//!   step.
+//! - A node that crashes while storing a block does so after the first of its two disk writes, and restarts
+//!   immediately.
+//! - If the block's partition moves, the replicas are not compared. The model's new owners adopt references one at a
+//!   time, whereas a node adopts them once a majority has replied. The object's row is on an additional node, and its
+//!   messages are not held, because the model writes it in one step.
+//! - The replay diverges if a step checks the data without holding the block's lock.
+//! - Multipart uploads are not replayed. A node settles an object's row before it abandons the upload, so it never
+//!   reaches the initial state of the model's worlds with such an upload.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 use trellis_model::operations::value::OpIndex;
-use trellis_model::worlds::blocks::{Cue, Holding, Program, Share};
-use trellis_model::worlds::rows::{Ask, Asked, Plot};
+use trellis_model::worlds::blocks::{BlockAction, BlockReplica, BlockScenario, Program};
+use trellis_model::worlds::rows::{ReplayPlan, RequestKind, RequestSummary};
 use trellis_s3api::bucket::BucketInfo;
 use trellis_spec::block::Data;
 use trellis_spec::layout::Partition;
 use trellis_spec::row::{BlockName, BlockReference, Placement};
 
-use super::Play;
-use super::client::Wanted;
-use super::collecting::{Collecting, Question};
-use super::layouts::line_of_blocks;
+use super::Replay;
+use super::client::ClientRequest;
+use super::gc::{BlockGc, Inquiry};
+use super::layouts::block_partition_pair;
 use crate::history::Condition;
 use crate::simulation::World;
-use crate::simulation::clients::session::{Manners, Session, Size, Spot};
-use crate::simulation::stage::subject::Rows;
-use crate::simulation::stage::{Stage, Which, name};
+use crate::simulation::clients::session::{ObjectPath, Session, Size, WaitMode};
+use crate::simulation::interceptor::subject::Rows;
+use crate::simulation::interceptor::{Interceptor, Which, name};
 use crate::stored;
 
-/// How long a node may take to do the first of two things.
-const BEGUN_WITHIN: Duration = Duration::from_secs(1);
-/// How often that is looked at. Writing a block takes longer.
-const LOOK_EVERY: Duration = Duration::from_millis(1);
-/// The object that copiers found. Nobody else asks for it.
+/// The time allowed for a node to take the first half of a step.
+const START_TIMEOUT: Duration = Duration::from_secs(1);
+/// The polling interval during that time. It is shorter than a block write.
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// The key of the object that is copied. No other operation uses it.
 const SOURCE: &str = "source";
 
-/// See the module.
+/// The state of a scenario's block.
 pub(crate) struct Blocks {
     world: World,
-    stage: Stage,
-    /// What all clients write, and its entity tag.
+    interceptor: Interceptor,
+    /// The body that all clients write, and its ETag.
     pub(crate) body: (Bytes, String),
-    /// The name of its only block.
+    /// The hash of the body's only block.
     pub(crate) name: BlockName,
     pub(crate) partition: Partition,
     replicas: usize,
-    /// The node where the collector asks, after those of the clients.
+    /// The collector's node, which follows those of the clients.
     collector: usize,
-    /// What somebody at these nodes asks for that no client of a scenario of rows does.
-    wanted: BTreeMap<usize, Wanted>,
-    collecting: Collecting,
+    /// The pending copy or inquiry at each node. Scenarios of rows have no such requests.
+    client_request: BTreeMap<usize, ClientRequest>,
+    gc: BlockGc,
 }
 
 impl Blocks {
-    /// A block that nobody has stored yet, or nobody any more.
+    /// Chooses a block that no node currently stores, and prepares the sources of any copies.
     pub(crate) async fn begin(
-        plot: &Plot,
-        share: &Share,
-        (world, stage): (&World, &Stage),
+        plan: &ReplayPlan,
+        scenario: &BlockScenario,
+        (world, interceptor): (&World, &Interceptor),
         bucket: &BucketInfo,
     ) -> Result<Self, &'static str> {
-        let is_in_parts = |program| {
+        let is_multipart = |program| {
             matches!(
                 program,
                 Program::Upload | Program::Abort | Program::Resume | Program::Finish
             )
         };
-        if share.programs.contains(&Program::Change) {
-            return Err("changes beside an object are not staged");
+        if scenario.programs.contains(&Program::Change) {
+            return Err("changes of an object's metadata cannot be replayed");
         }
-        if share.programs.iter().copied().any(is_in_parts) {
-            return Err("uploads in parts are not staged: nodes settle an object's row before they give its upload up");
+        if scenario.programs.iter().copied().any(is_multipart) {
+            return Err(
+                "multipart uploads cannot be replayed: nodes settle an object's row before they abort its upload",
+            );
         }
-        let (layout, author) = (world.cluster.first_layout(), Session::new(0, world, Manners::Patient));
+        let (layout, author) = (world.cluster.first_layout(), Session::new(0, world, WaitMode::Forever));
         let partition = |(body, _): &(Bytes, String)| Placement::Block(BlockName::of(body)).partition(layout);
-        let is_in_place = |body: &_| plot.layouts.len() < 2 || partition(body) == line_of_blocks(layout).1;
+        let is_in_place = |body: &_| plan.layouts.len() < 2 || partition(body) == block_partition_pair(layout).1;
         let mut bodies = std::iter::repeat_with(|| author.body(Size::Small));
-        let body = bodies.find(is_in_place).expect("there is no end of bodies");
-        let replicas = usize::from(plot.replicas);
+        let body = bodies.find(is_in_place).expect("the iterator is infinite");
+        let replicas = usize::from(plan.replicas);
         let mut blocks = Blocks {
             world: world.clone(),
-            stage: stage.clone(),
+            interceptor: interceptor.clone(),
             name: BlockName::of(&body.0),
             partition: partition(&body),
             body,
             replicas,
-            collector: replicas + share.programs.len(),
-            wanted: BTreeMap::new(),
-            collecting: Collecting::new(world),
+            collector: replicas + scenario.programs.len(),
+            client_request: BTreeMap::new(),
+            gc: BlockGc::new(world),
         };
-        let programs = (replicas..).zip(&share.programs);
+        let programs = (replicas..).zip(&scenario.programs);
         let copiers = programs.filter(|(_, program)| **program == Program::Copy);
         let copiers: Vec<usize> = copiers.map(|(at, _)| at).collect();
         if !copiers.is_empty() {
             let found = blocks.find_sources(&copiers, bucket).await;
-            found.map_err(|_| "what is to be copied could not be prepared")?;
+            found.map_err(|_| "the source of the copy could not be prepared")?;
         }
         Ok(blocks)
     }
 
-    /// Copiers have found an object with this body, and will refer to its block. It was deleted and collected meanwhile.
+    /// Opens an object with this body at each of the `copiers`, then deletes and collects it. Their copies will refer
+    /// to its block.
     async fn find_sources(&mut self, copiers: &[usize], bucket: &BucketInfo) -> Result<(), String> {
         let (inspector, last) = (
-            Session::new(0, &self.world, Manners::Patient),
+            Session::new(0, &self.world, WaitMode::Forever),
             self.world.cluster.len() - 1,
         );
-        let source = Spot {
+        let source = ObjectPath {
             bucket: bucket.clone(),
             key: SOURCE.to_owned(),
         };
@@ -126,118 +131,121 @@ impl Blocks {
             .await;
         for copier in copiers {
             let opened = inspector.open(*copier, &source).await;
-            let opened = opened.ok_or("it is not found")?;
-            self.wanted.insert(*copier, Wanted::Copy(Box::new(opened)));
+            let opened = opened.ok_or("the source was not found")?;
+            self.client_request
+                .insert(*copier, ClientRequest::Copy(Box::new(opened)));
         }
         inspector.delete(last, &source, Condition::Always).await;
         let version = self.reference(last)?.version;
-        self.question(last)?.ask(&self.world.cluster, self.collector).await;
+        self.inquiry(last)?.send(&self.world.cluster, self.collector).await;
         for node in 0..self.replicas {
-            self.collecting.drop_reference(node, version).await?;
-            self.collecting.delete(node).await?;
+            self.gc.drop_reference(node, version).await?;
+            self.gc.delete(node).await?;
         }
         Ok(())
     }
 
-    /// The block beside the rows that name it. Where it moves, the model writes these in one step: they do not wait.
-    pub(crate) fn among(&self, mut rows: Rows, plot: &Plot) -> Rows {
+    /// Adds the block to the intercepted rows. If the block moves, the model writes rows in one step, so their messages
+    /// are not held.
+    pub(crate) fn among(&self, mut rows: Rows, plan: &ReplayPlan) -> Rows {
         rows.block = Some((self.name, self.partition));
-        if plot.layouts.len() > 1 {
+        if plan.layouts.len() > 1 {
             rows.by_key.clear();
         }
         rows
     }
 
-    /// What somebody at this node asks for, if it is nothing ordinary.
-    pub(crate) fn wanted(&mut self, at: usize) -> Option<Wanted> {
-        self.wanted.remove(&at)
+    /// Takes the pending copy or inquiry at this node, if any.
+    pub(crate) fn client_request(&mut self, at: usize) -> Option<ClientRequest> {
+        self.client_request.remove(&at)
     }
 
-    /// The collector wants to know whether the version is dead that the node `at` stored last.
-    pub(super) fn ask_about(&mut self, at: usize) -> Result<(), String> {
-        let question = self.question(at)?;
-        self.wanted.insert(self.collector, Wanted::Inquiry(question));
+    /// Prepares the collector's inquiry into whether the version that node `at` stored last is dead.
+    pub(super) fn prepare_inquiry(&mut self, at: usize) -> Result<(), String> {
+        let inquiry = self.inquiry(at)?;
+        self.client_request
+            .insert(self.collector, ClientRequest::Inquiry(inquiry));
         Ok(())
     }
 
-    fn question(&self, at: usize) -> Result<Question, String> {
-        Ok(self.collecting.question(self.reference(at)?, &self.body.1))
+    fn inquiry(&self, at: usize) -> Result<Inquiry, String> {
+        Ok(self.gc.inquiry(self.reference(at)?, &self.body.1))
     }
 
     fn reference(&self, at: usize) -> Result<BlockReference, String> {
-        let reference = self.stage.reference(at);
-        reference.ok_or_else(|| "nobody was asked to refer to that version".to_owned())
+        let reference = self.interceptor.reference(at);
+        reference.ok_or_else(|| "no reference was sent for that version".to_owned())
     }
 
-    /// A node that left must have dropped its references. Their data may stay a while.
+    /// Checks that a node that left the partition has dropped its references. The data may remain for a while.
     pub(super) fn check_left(&self, at: usize) -> Result<(), String> {
-        match self.holding(at).references.is_empty() {
+        match self.replica(at).references.is_empty() {
             true => Ok(()),
             false => Err(format!("{} keeps its references", name(at))),
         }
     }
 
-    /// Hands a request to a node, which crashes as soon as anything of it is on disk.
-    async fn cut(&self, at: usize, request: u64) -> Result<(), String> {
-        let before = self.holding(at);
-        self.stage.release(request);
+    /// Delivers a request, and crashes and restarts the node as soon as it has written anything to disk.
+    async fn crash_during_write(&self, at: usize, request: u64) -> Result<(), String> {
+        let before = self.replica(at);
+        self.interceptor.release(request);
         let mut waited = Duration::ZERO;
-        while self.holding(at) == before {
-            if waited >= BEGUN_WITHIN {
-                return Err(format!("{} does nothing", name(at)));
+        while self.replica(at) == before {
+            if waited >= START_TIMEOUT {
+                return Err(format!("{} writes nothing", name(at)));
             }
-            self.world.dice.wait(LOOK_EVERY).await;
-            // Everything that the node does at this moment is done before anybody looks.
+            self.world.sim.sleep(POLL_INTERVAL).await;
+            // Let the node finish everything that it does at this instant before checking.
             tokio::task::yield_now().await;
-            waited += LOOK_EVERY;
+            waited += POLL_INTERVAL;
         }
         let cluster = &self.world.cluster;
         cluster.node(at).crash();
-        // Nothing is left of what it began next.
+        // Discard any write that the node had started next.
         cluster.rows(at).crash();
         cluster.start(at);
         Ok(())
     }
 
-    /// Holds the disks against what the model's nodes hold.
-    pub(crate) fn compare(&self, held: &[Holding]) -> Result<(), String> {
-        let here = held.iter().map(|modelled| self.holding(modelled.node.into()));
-        let mut pairs = held.iter().zip(here);
-        match pairs.find(|(modelled, here)| *modelled != here) {
-            Some((modelled, here)) => Err(format!(
+    /// Compares the disks with the model's replicas.
+    pub(crate) fn compare(&self, held: &[BlockReplica]) -> Result<(), String> {
+        let actual = held.iter().map(|modelled| self.replica(modelled.node.into()));
+        let mut pairs = held.iter().zip(actual);
+        match pairs.find(|(modelled, actual)| *modelled != actual) {
+            Some((modelled, actual)) => Err(format!(
                 "the model's {} has {}, the node {}",
-                name(here.node.into()),
+                name(actual.node.into()),
                 show(modelled),
-                show(&here)
+                show(&actual)
             )),
             None => Ok(()),
         }
     }
 
-    /// Complains of data that no reference and no mark tells of: nobody would ever delete them.
-    pub(super) fn look_for_forgotten_data(&self) {
+    /// Reports data that has neither a reference nor a mark, because it would never be deleted.
+    pub(super) fn check_orphaned_data(&self) {
         let mark = stored::mark(self.partition, self.name);
-        let is_forgotten = |at: &usize| {
-            let holding = self.holding(*at);
+        let is_orphaned = |at: &usize| {
+            let replica = self.replica(*at);
             let is_marked = self.world.cluster.rows(*at).durable(&mark).is_some();
-            holding.data == Data::Verified && holding.references.is_empty() && !is_marked
+            replica.data == Data::Verified && replica.references.is_empty() && !is_marked
         };
-        for at in (0..self.replicas).filter(is_forgotten) {
+        for at in (0..self.replicas).filter(is_orphaned) {
             let what = format!("{} has data without a reference or a mark", name(at));
-            self.world.journal.complain(what);
+            self.world.journal.fail(what);
         }
     }
 
-    /// What a crash would leave.
-    fn holding(&self, at: usize) -> Holding {
+    /// The durable state of the block on a node.
+    fn replica(&self, at: usize) -> BlockReplica {
         let cluster = &self.world.cluster;
-        let refers = |home: &usize| {
-            let reference = self.stage.reference(*home);
+        let refers = |coordinator: &usize| {
+            let reference = self.interceptor.reference(*coordinator);
             let key = reference.map(|reference| stored::reference(self.partition, self.name, reference.version));
             key.is_some_and(|key| cluster.rows(at).durable(&key).is_some())
         };
-        let op = |home: usize| OpIndex(u8::try_from(home - self.replicas).unwrap_or(u8::MAX));
-        Holding {
+        let op = |coordinator: usize| OpIndex(u8::try_from(coordinator - self.replicas).unwrap_or(u8::MAX));
+        BlockReplica {
             node: u8::try_from(at).unwrap_or(u8::MAX),
             references: (self.replicas..self.collector).filter(refers).map(op).collect(),
             data: match cluster.block_disk(at).has(self.name) {
@@ -248,69 +256,72 @@ impl Blocks {
     }
 }
 
-impl Play<'_> {
-    /// Takes a step that has no counterpart among rows.
-    pub(super) async fn take_with_block(&mut self, cue: Cue) -> Result<(), String> {
-        let to_keep = Asked {
+impl Replay<'_> {
+    /// Takes a step that exists only in scenarios of blocks.
+    pub(super) async fn take_with_block(&mut self, action: BlockAction) -> Result<(), String> {
+        let to_keep = RequestSummary {
             row: None,
-            deed: Ask::Keep,
+            deed: RequestKind::Keep,
         };
-        match cue {
-            Cue::Inquire(op) => self.actors.inquire(op),
-            Cue::Cut { op, node } => {
-                self.actors.start(op);
+        match action {
+            BlockAction::Inquire(op) => self.harness.inquire(op),
+            BlockAction::Cut { op, node } => {
+                self.harness.start(op);
                 let request = self.request(op, node, to_keep, Which::Newest).await?;
-                self.blocks()?.cut(node.into(), request).await
+                self.blocks()?.crash_during_write(node.into(), request).await
             }
-            Cue::Drop { op, node } => {
+            BlockAction::Drop { op, node } => {
                 let blocks = self.blocks()?;
-                let version = blocks.reference(self.actors.home(op))?.version;
-                blocks.collecting.drop_reference(node.into(), version).await
+                let version = blocks.reference(self.harness.coordinator_of(op))?.version;
+                blocks.gc.drop_reference(node.into(), version).await
             }
-            Cue::Notice => Err("nodes hold the block's lock from looking to deleting".to_owned()),
-            Cue::Delete { node } => self.blocks()?.collecting.delete(node.into()).await,
-            Cue::Fetch { node } => self.fetch(node).await,
+            BlockAction::Notice => Err("nodes hold the block's lock from the check until the deletion".to_owned()),
+            BlockAction::Delete { node } => self.blocks()?.gc.delete(node.into()).await,
+            BlockAction::Fetch { node } => self.fetch(node).await,
         }
     }
 
-    /// A node that syncs is told the data by whomever it asks.
+    /// Delivers a syncing node's request for the block's data, to whichever replica it was sent, and then the reply.
     async fn fetch(&self, node: u8) -> Result<(), String> {
-        let asked = Asked {
+        let request = RequestSummary {
             row: None,
-            deed: Ask::Fetch,
+            deed: RequestKind::Fetch,
         };
-        let (stage, mut waited) = (&self.actors.stage, Duration::ZERO);
+        let (interceptor, mut waited) = (&self.harness.interceptor, Duration::ZERO);
         loop {
-            let mut paths = (0..self.plot.replicas).map(|holder| (node.into(), holder.into()));
-            if let Some(request) = paths.find_map(|path| stage.request(path, asked, Which::Newest)) {
-                let (answer, _) = stage.deliver(request).await.ok_or("nobody tells it")?;
-                stage.release(answer);
+            let mut paths = (0..self.plan.replicas).map(|holder| (node.into(), holder.into()));
+            if let Some(request) = paths.find_map(|path| interceptor.request(path, request, Which::Newest)) {
+                let (reply, _) = interceptor
+                    .deliver(request)
+                    .await
+                    .ok_or("no replica replies to the fetch")?;
+                interceptor.release(reply);
                 return Ok(());
             }
-            if waited >= BEGUN_WITHIN {
+            if waited >= START_TIMEOUT {
                 return Err(format!("{} fetches nothing", name(node.into())));
             }
-            self.simulation.sleep(LOOK_EVERY).await;
-            waited += LOOK_EVERY;
+            self.simulation.sleep(POLL_INTERVAL).await;
+            waited += POLL_INTERVAL;
         }
     }
 
     fn blocks(&self) -> Result<&Blocks, String> {
-        self.actors
+        self.harness
             .blocks
             .as_ref()
-            .ok_or_else(|| "it is about no block".to_owned())
+            .ok_or_else(|| "the scenario has no block".to_owned())
     }
 }
 
-/// What a node holds, in words.
-fn show(holding: &Holding) -> String {
-    let data = match holding.data {
+/// Describes a replica of the block.
+fn show(replica: &BlockReplica) -> String {
+    let data = match replica.data {
         Data::Verified => "the data",
         Data::Absent => "no data",
     };
-    match holding.references.is_empty() {
+    match replica.references.is_empty() {
         true => format!("{data} and no reference"),
-        false => format!("{data} and references of {:?}", holding.references),
+        false => format!("{data} and references of {:?}", replica.references),
     }
 }

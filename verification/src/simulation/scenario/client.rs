@@ -1,4 +1,4 @@
-//! Who asks for the operations of a scenario.
+//! The clients that send the operations of a scenario.
 
 use std::sync::Arc;
 
@@ -6,62 +6,62 @@ use bytes::Bytes;
 use trellis_node::store::OpenObject;
 use trellis_spec::layout::Layout;
 
-use super::collecting::Question;
 use super::election;
+use super::gc::Inquiry;
 use crate::history::{Condition, Outcome};
-use crate::simulation::clients::session::{Session, Spot};
+use crate::simulation::clients::session::{ObjectPath, Session};
 
-/// What a client asks for.
-pub(super) enum Wanted {
+/// The request of one operation.
+pub(super) enum ClientRequest {
     Put(Condition),
     Delete(Condition),
     Get,
     List,
     RemoveBucket,
-    /// What was found before is to be written again.
+    /// Copies an object that was opened earlier.
     Copy(Box<OpenObject>),
-    /// The collector wants to know whether a version is dead.
-    Inquiry(Question),
-    /// An operator wants this to be the next layout.
+    /// The collector checks whether a version is dead.
+    Inquiry(Inquiry),
+    /// An operator proposes this as the next layout.
     Election(Box<Layout>),
-    /// No client asks for such a thing.
+    /// The model's operation has no corresponding client request.
     Nothing,
 }
 
-/// The client of one operation, and the node that it asks.
+/// The client of one operation, and the node to which it sends its request.
 pub(crate) struct Client {
     pub(crate) session: Arc<Session>,
     pub(crate) at: usize,
-    pub(crate) spot: Spot,
+    pub(crate) path: ObjectPath,
     pub(crate) body: (Bytes, String),
 }
 
 impl Client {
-    pub(crate) async fn ask(self, wanted: Wanted) -> Outcome {
+    pub(crate) async fn send(self, client_request: ClientRequest) -> Outcome {
         const ALL: usize = 1_000;
         let Client {
             session,
             at,
-            spot,
+            path,
             body,
         } = self;
-        match wanted {
-            Wanted::Put(condition) => session.put_body(at, &spot, body, condition).await,
-            Wanted::Delete(condition) => session.delete(at, &spot, condition).await,
-            Wanted::Get => session.get(at, &spot).await,
-            Wanted::List => {
-                let start = Spot {
+        match client_request {
+            ClientRequest::Put(condition) => session.put_body(at, &path, body, condition).await,
+            ClientRequest::Delete(condition) => session.delete(at, &path, condition).await,
+            ClientRequest::Get => session.get(at, &path).await,
+            ClientRequest::List => {
+                let start = ObjectPath {
                     key: String::new(),
-                    ..spot
+                    ..path
                 };
                 session.list(at, &start, "", ALL).await
             }
-            Wanted::RemoveBucket => session.remove_bucket(at, &spot.bucket).await,
-            Wanted::Copy(source) => session.copy_opened(at, *source, &spot, Condition::Always).await,
-            Wanted::Inquiry(question) => question.ask(&session.world.cluster, at).await,
-            Wanted::Election(candidate) => election::stand(&session.world.cluster, at, *candidate).await,
-            Wanted::Nothing => Outcome::Failed {
-                why: "no client asks for that".to_owned(),
+            ClientRequest::RemoveBucket => session.remove_bucket(at, &path.bucket).await,
+            ClientRequest::Copy(source) => session.copy_opened(at, *source, &path, Condition::Always).await,
+            ClientRequest::Inquiry(inquiry) => inquiry.send(&session.world.cluster, at).await,
+            ClientRequest::Election(candidate) => election::propose(&session.world.cluster, at, *candidate).await,
+            ClientRequest::Nothing => Outcome::Failed {
+                why: "the operation has no client request".to_owned(),
             },
         }
     }

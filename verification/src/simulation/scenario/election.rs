@@ -1,14 +1,14 @@
-//! Elections on a stage: every candidate puts up a layout of its own.
+//! Layout elections in a scenario, in which every candidate proposes a different layout.
 
 use std::collections::BTreeMap;
 
-use trellis_node::cluster::{ElectError, Elected};
+use trellis_node::cluster::{ElectError, ElectionResult};
 use trellis_spec::layout::{Layout, LayoutHash, LayoutVersion};
 
 use crate::history::Outcome;
 use crate::simulation::cluster::SimulatedCluster;
 
-/// What an operation puts up: nothing moves in it, and nobody else puts up the same.
+/// The layout that an operation proposes. It moves no partition, and has a tag that makes it unique.
 pub(crate) fn candidate(newest: &Layout, op: usize) -> Layout {
     let mut next = Layout {
         version: newest.version.next(),
@@ -21,11 +21,11 @@ pub(crate) fn candidate(newest: &Layout, op: usize) -> Layout {
     next
 }
 
-/// Stands for election at a node.
-pub(super) async fn stand(cluster: &SimulatedCluster, at: usize, candidate: Layout) -> Outcome {
+/// Proposes a layout through a node.
+pub(super) async fn propose(cluster: &SimulatedCluster, at: usize, candidate: Layout) -> Outcome {
     match cluster.elect(at, candidate).await {
-        Some(Ok(Elected::Won)) => Outcome::Done,
-        Some(Ok(Elected::Lost(_))) => Outcome::Refused,
+        Some(Ok(ElectionResult::Won)) => Outcome::Done,
+        Some(Ok(ElectionResult::Lost(_))) => Outcome::Refused,
         Some(Err(error @ ElectError::Unknown)) => Outcome::Unknown { why: error.to_string() },
         Some(Err(error)) => Outcome::Failed { why: error.to_string() },
         None => Outcome::Unknown {
@@ -34,7 +34,7 @@ pub(super) async fn stand(cluster: &SimulatedCluster, at: usize, candidate: Layo
     }
 }
 
-/// A number under which two nodes know two layouts, in words.
+/// Describes a version number under which two nodes have different layouts, if there is one.
 pub(super) fn contradiction(cluster: &SimulatedCluster) -> Option<String> {
     let mut known: BTreeMap<LayoutVersion, LayoutHash> = BTreeMap::new();
     for layouts in (0..cluster.len()).filter_map(|at| cluster.layouts(at)) {

@@ -1,33 +1,37 @@
-//! The layouts of a scenario, and how nodes learn of them.
+//! The layouts of a scenario, and how nodes learn them.
 //!
-//! The partition that holds the scenario's rows has in each layout the replicas that the model's has. All others, with
-//! buckets' names and the blocks of bodies, are the business of one more node, *backstage*, in every layout: what the model
-//! does not have moves nowhere. If the scenario is about a block, the block's partition moves, and rows are backstage.
+//! In each layout, the partition with the scenario's rows has the same replicas as in the model. All other partitions,
+//! including those of bucket names and blocks, are always on one additional *auxiliary* node, so data that the model
+//! does not have never moves. If the scenario concerns a block, the block's partition moves, and the rows are on the
+//! auxiliary node.
 //!
-//! No node tells another of layouts by itself. It hears of one when a step says so, or from a message that was sent under
-//! it, and the same is true of who is synced.
+//! Gossip is off. A node learns a layout, or that a peer is synced, only from a step or from a message sent under that
+//! layout.
 //!
-//! Syncs are those of the node (`Movers::sync`), whose messages wait on the stage. One that was overtaken by a newer view
-//! notices with the next answer; so that it begins again where the model's does, its messages are answered with nothing.
+//! Nodes run their real syncs (`Movers::sync`), whose messages the interceptor holds. A sync notices with its next
+//! reply that a newer view has overtaken it. Its pending requests therefore get a failure reply, so that it restarts
+//! when the model's sync does.
 //!
-//! # What is approximate
+//! # Approximations
 //!
-//! - A sync begins as soon as its node has to sync, and again when its node's view has risen. A node that raised its floor goes
-//!   on at once.
-//! - What a node asks itself waits for no step. For its own rows, the answer passes at the step where the model's node pulls from
-//!   itself (at all such nodes); to settle a row, at once.
-//! - A node derives the certificate that follows from its own announcement. A coordinator that a replica refuses, or does not
-//!   understand yet, compares notes with it, as nodes do: both then know what the other has heard of syncs, where the model's
-//!   learn the view alone.
-//! - The model's worlds without tombstones have no floors. Nodes in such a scenario have floors of zero from the start.
-//! - A new owner's separate pull of gates is answered with an empty page. It gets the gate with its rows, as in the model.
-//! - An operation that asks the node backstage may hear there of a layout that another operation knew.
-//! - A forced layout says who is lost, and they die in that step. Nobody is asked before; others hear of it as of any layout.
+//! - A sync starts as soon as it is due, and restarts when its node's view changes. A node that has raised its purge
+//!   watermark continues immediately.
+//! - A node's requests to itself are not held. The reply with its own rows passes at the step in which the model's node
+//!   pulls from itself (at all such nodes), and a request to settle a row passes immediately.
+//! - A node derives the certificate that follows from its own announcement. If a replica rejects a request or does not
+//!   know its layout, the coordinator exchanges layout state with it. Both then know the other's sync announcements,
+//!   whereas the model's nodes learn only the view.
+//! - The model's worlds without tombstones have no purge watermarks. In such a scenario, nodes start with watermarks of
+//!   zero.
+//! - A new owner's separate pull of gates gets an empty page. It receives the gate with its rows, as in the model.
+//! - An operation that contacts the auxiliary node may learn a layout there that another operation knew.
+//! - The nodes that a forced layout declares lost crash in that step. No node is queried first, and the others learn
+//!   the layout like any other.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use trellis_model::worlds::rows::{Collection, Force, Plot};
+use trellis_model::worlds::rows::{Collection, Force, ReplayPlan};
 use trellis_node::cluster::{Layouts, encode};
 use trellis_node::env::Env;
 use trellis_node::storage::Change;
@@ -39,42 +43,42 @@ use trellis_spec::stamp::Stamp;
 
 use crate::simulation::World;
 use crate::simulation::cluster::SimulatedCluster;
-use crate::simulation::design::shape::Shape;
+use crate::simulation::config::params::Params;
 use crate::simulation::inspection::{Inspection, partition_of};
-use crate::simulation::stage::{Stage, name};
+use crate::simulation::interceptor::{Interceptor, name};
 use crate::stored;
 
-/// Layouts that follow each other on a stage.
-pub(super) struct Succession {
+/// The successive layouts of a scenario.
+pub(super) struct LayoutSequence {
     world: World,
-    stage: Stage,
+    interceptor: Interceptor,
     layouts: Vec<Layout>,
-    /// Of the scenario's rows, or of its block.
+    /// The partition of the scenario's rows, or of its block.
     partition: Partition,
     keys: Vec<Vec<u8>>,
-    /// How many nodes the model has.
+    /// The number of nodes in the model.
     replicas: usize,
 }
 
-/// The layout that all nodes begin with. The last of them is backstage, where there is more than one layout.
-pub(crate) fn first(plot: &Plot, shape: &Shape, members: &[Member]) -> Layout {
-    let holders = members.iter().take(plot.replicas.into()).cloned().collect();
-    let place = |members, replicas| initial(members, replicas, shape.partitions).expect("a few nodes in as many zones");
-    let Some(nodes) = plot.layouts.first().filter(|_| plot.layouts.len() > 1) else {
-        return place(holders, shape.replicas);
+/// Builds the initial layout. If the scenario has several layouts, the last member is the auxiliary node.
+pub(crate) fn first(plan: &ReplayPlan, params: &Params, members: &[Member]) -> Layout {
+    let holders = members.iter().take(plan.replicas.into()).cloned().collect();
+    let place = |members, replicas| initial(members, replicas, params.partitions).expect("each node has its own zone");
+    let Some(nodes) = plan.layouts.first().filter(|_| plan.layouts.len() > 1) else {
+        return place(holders, params.replicas);
     };
     let layout = place(members.to_vec(), 1);
-    let (everywhere, backstage) = (places(&layout, members, nodes), members.len() - 1);
-    let is_backstage = |line| match &plot.block {
-        // Nobody knows yet where the scenario's rows will be.
+    let (everywhere, auxiliary) = (places(&layout, members, nodes), members.len() - 1);
+    let is_auxiliary = |line| match &plan.block {
+        // The partition of the scenario's rows is not known yet.
         None => line == Placement::System.partition(&layout),
-        Some(_) => line != line_of_blocks(&layout).0,
+        Some(_) => line != block_partition_pair(&layout).0,
     };
-    let replicas = |line| match is_backstage(line) {
+    let replicas = |line| match is_auxiliary(line) {
         true => places(
             &layout,
             members,
-            &[u8::try_from(backstage).expect("a scenario has few nodes")],
+            &[u8::try_from(auxiliary).expect("a scenario has few nodes")],
         ),
         false => everywhere.clone(),
     };
@@ -85,18 +89,20 @@ pub(crate) fn first(plot: &Plot, shape: &Shape, members: &[Member]) -> Layout {
     }
 }
 
-/// Are the rows of the bucket where they have to be: on the stage, or backstage if the scenario is about a block?
-pub(super) fn is_in_place(plot: &Plot, world: &World) -> bool {
+/// Whether the bucket's rows are in a suitable partition: one that moves, or one on the auxiliary node if the scenario
+/// concerns a block.
+pub(super) fn is_in_place(plan: &ReplayPlan, world: &World) -> bool {
     let first = world.cluster.first_layout();
-    let avoided = match &plot.block {
+    let avoided = match &plan.block {
         None => Placement::System.partition(first),
-        Some(_) => line_of_blocks(first).0,
+        Some(_) => block_partition_pair(first).0,
     };
     partition_of(world, first).is_some_and(|partition| partition != avoided)
 }
 
-/// The partition of a scenario's block, after that of the rows which are always at the same nodes: not buckets' names.
-pub(super) fn line_of_blocks(layout: &Layout) -> (Partition, Partition) {
+/// A row partition other than that of the bucket names, and the block partition with the same replicas. The latter
+/// holds the scenario's block.
+pub(super) fn block_partition_pair(layout: &Layout) -> (Partition, Partition) {
     let system = Placement::System.partition(layout);
     let mut lines = layout.row_partitions().zip(layout.block_partitions());
     lines
@@ -104,7 +110,7 @@ pub(super) fn line_of_blocks(layout: &Layout) -> (Partition, Partition) {
         .expect("a scenario has several partitions")
 }
 
-/// The places of nodes among the members of a layout, which are in order of their ids.
+/// The positions of the nodes `which` among the members of a layout, which are sorted by ID.
 fn places(layout: &Layout, nodes: &[Member], which: &[u8]) -> Vec<u16> {
     let ids = which.iter().filter_map(|at| nodes.get(usize::from(*at)));
     let of = |node: &Member| layout.members.iter().position(|member| member.id == node.id);
@@ -116,57 +122,63 @@ fn places(layout: &Layout, nodes: &[Member], which: &[u8]) -> Vec<u16> {
     places
 }
 
-impl Succession {
-    /// The layouts of a plot, once there is a bucket; nodes that are new to one need no floors where the model's need none.
-    pub(crate) fn begin(plot: &Plot, world: &World, stage: &Stage, keys: &[String]) -> Result<Self, &'static str> {
-        let (cluster, bucket) = (&world.cluster, world.journal.lasting().ok_or("there is no bucket")?);
+impl LayoutSequence {
+    /// Builds the layouts of a plan, once the bucket exists. If the model has no purge watermarks, new owners do not
+    /// have to fetch any.
+    pub(crate) fn begin(
+        plan: &ReplayPlan,
+        world: &World,
+        interceptor: &Interceptor,
+        keys: &[String],
+    ) -> Result<Self, &'static str> {
+        let (cluster, bucket) = (&world.cluster, world.journal.main_bucket().ok_or("there is no bucket")?);
         let first = cluster.first_layout();
         let rows = partition_of(world, first).ok_or("there is no bucket")?;
-        let (line, partition) = match &plot.block {
+        let (line, partition) = match &plan.block {
             None => (rows, rows),
-            Some(_) => line_of_blocks(first),
+            Some(_) => block_partition_pair(first),
         };
         let id = BucketId(bucket.id.0);
-        let succession = Succession {
-            layouts: all(plot, cluster, line),
+        let sequence = LayoutSequence {
+            layouts: all(plan, cluster, line),
             world: world.clone(),
-            stage: stage.clone(),
+            interceptor: interceptor.clone(),
             partition,
             keys: keys
                 .iter()
                 .map(|key| Address::object(id, 1, key.as_bytes()).key)
                 .collect(),
-            replicas: plot.replicas.into(),
+            replicas: plan.replicas.into(),
         };
-        if plot.collection == Collection::Off {
-            (0..succession.replicas).for_each(|at| succession.give_floors(at));
+        if plan.collection == Collection::Off {
+            (0..sequence.replicas).for_each(|at| sequence.store_zero_floors(at));
         }
-        (0..succession.replicas).for_each(|at| succession.let_sync(at));
-        Ok(succession)
+        (0..sequence.replicas).for_each(|at| sequence.start_sync_task(at));
+        Ok(sequence)
     }
 
-    /// Is the only block of this body one that never moves?
-    pub(super) fn is_backstage(&self, body: &[u8]) -> bool {
+    /// Whether the only block of this body is in a partition that never moves.
+    pub(super) fn is_auxiliary(&self, body: &[u8]) -> bool {
         let first = self.world.cluster.first_layout();
         let block = Placement::Block(BlockName::of(body)).partition(first);
         let mut pairs = first.row_partitions().zip(first.block_partitions());
         pairs.any(|pair| pair == (Placement::System.partition(first), block))
     }
 
-    /// Nothing was ever forgotten: a node that enters need not ask.
-    fn give_floors(&self, at: usize) {
+    /// Stores purge watermarks of zero, so that a node that enters the partition does not have to request them.
+    fn store_zero_floors(&self, at: usize) {
         let Some(table) = self.world.cluster.table(at) else {
             return;
         };
         let key = |layout: &Layout| Bytes::from(stored::floor(self.partition, layout.version));
         let floors = self.layouts.iter().skip(1).map(key);
         let floors = floors.map(|key| (key, Change::Put(encode(&Stamp::ZERO))));
-        table.apply(floors.collect()).expect("nobody damages this disk");
+        table.apply(floors.collect()).expect("the disk has no faults");
     }
 
-    /// From now on a node syncs the scenario's partition whenever it has to.
-    fn let_sync(&self, at: usize) {
-        let (cluster, stage, partition) = (&self.world.cluster, self.stage.clone(), self.partition);
+    /// Starts a task that syncs the scenario's partition on a node whenever a sync is due.
+    fn start_sync_task(&self, at: usize) {
+        let (cluster, interceptor, partition) = (&self.world.cluster, self.interceptor.clone(), self.partition);
         let (Some(movers), Some(layouts)) = (cluster.movers(at), cluster.layouts(at)) else {
             return;
         };
@@ -174,7 +186,7 @@ impl Succession {
         let spawner = env.spawner.clone();
         let syncing = async move {
             let mut changes = layouts.changes();
-            while !stage.is_over() {
+            while !interceptor.is_over() {
                 changes.mark_unchanged();
                 match is_due(&layouts, partition) {
                     true => _ = movers.sync(partition).await,
@@ -193,20 +205,20 @@ impl Succession {
             .ok_or_else(|| "its node is down".to_owned())
     }
 
-    /// What a node takes for the layouts of now.
+    /// A node's view of the scenario's partition.
     pub(crate) fn view(&self, at: usize) -> Option<View> {
         let layouts = self.world.cluster.layouts(at)?;
         Some(layouts.now().peer.knowledge.view(self.partition))
     }
 
-    /// A node hears of the next layout.
+    /// Gives a node the next layout.
     pub(crate) fn learn(&self, at: usize) -> Result<(), String> {
         let layouts = self.layouts_of(at)?;
         let next = layouts.now().newest().next();
-        self.teach(at, next)
+        self.give_layouts(at, next)
     }
 
-    fn teach(&self, at: usize, until: LayoutVersion) -> Result<(), String> {
+    fn give_layouts(&self, at: usize, until: LayoutVersion) -> Result<(), String> {
         let new: Vec<Layout> = self
             .layouts
             .iter()
@@ -217,24 +229,24 @@ impl Succession {
         layouts.learn(&new, |_| None).map_err(|error| error.to_string())
     }
 
-    /// The coordinator at one node hears of all layouts that another node knows, and which of them are needed.
+    /// Gives node `at` the layouts and the view of node `by`.
     pub(super) fn inform(&self, at: usize, by: usize) -> Result<(), String> {
         let view = self.view(by).ok_or("its node is down")?;
-        self.teach(at, view.hi)?;
+        self.give_layouts(at, view.hi)?;
         let layouts = self.layouts_of(at)?;
         layouts
             .hear_view(self.partition, view)
             .map_err(|error| error.to_string())
     }
 
-    /// A node hears of everybody who is synced, and must take this layout for the oldest active one.
+    /// Gives a node all sync announcements, and checks that it retires the layouts before `to`.
     pub(super) fn retire(&self, at: usize, to: u8) -> Result<(), String> {
         let known = (0..self.replicas).filter_map(|at| self.world.cluster.layouts(at));
-        let said: Vec<Announcement> = known
+        let announcements: Vec<Announcement> = known
             .flat_map(|layouts| layouts.now().heard().announcements().collect::<Vec<_>>())
             .collect();
         let layouts = self.layouts_of(at)?;
-        layouts.hear_synced(&said).map_err(|error| error.to_string())?;
+        layouts.hear_synced(&announcements).map_err(|error| error.to_string())?;
         let lo = layouts.now().peer.knowledge.view(self.partition).lo;
         match lo >= LayoutVersion(to.into()) {
             true => Ok(()),
@@ -242,13 +254,13 @@ impl Succession {
         }
     }
 
-    /// A node drops the rows that it may, and must not have any left.
+    /// Lets a node drop the rows that it no longer owns, and checks that none is left.
     pub(super) async fn drop_rows(&self, at: usize) -> Result<(), String> {
         let movers = self.world.cluster.movers(at).ok_or("its node is down")?;
         let node = self.world.cluster.node(at);
         let worked = node.run(async move { movers.work().await });
         worked.await.map_err(|_| "its node crashed".to_owned())?;
-        self.world.dice.wait(super::AFTER_A_STEP).await;
+        self.world.sim.sleep(super::STEP_DELAY).await;
         match self.has_rows(at) {
             true => Err(format!("{} keeps its rows", name(at))),
             false => Ok(()),
@@ -265,7 +277,7 @@ impl Succession {
         places.any(|place| disk.durable(&place).is_some())
     }
 
-    /// Does a node say that it is synced for this layout, or a newer one?
+    /// Whether a node reports itself synced for this layout or a newer one.
     pub(crate) fn is_synced(&self, at: usize, version: u8) -> bool {
         let layouts = self.world.cluster.layouts(at);
         layouts.is_some_and(|layouts| {
@@ -274,24 +286,24 @@ impl Succession {
         })
     }
 
-    /// Syncs that a newer view overtook begin again.
+    /// Restarts the syncs that a newer view has overtaken.
     pub(super) fn outdate_syncs(&self) {
         for at in 0..self.replicas {
             if let Some(view) = self.view(at) {
-                self.stage.outdate(at, view);
+                self.interceptor.outdate(at, view);
             }
         }
     }
 
-    /// Nodes tell each other of layouts, sync and drop, until all that are up know the last layout for the only one.
+    /// Lets the nodes gossip, sync and drop rows, until the newest layout is the only active one on all running nodes.
     pub(crate) async fn settle(&self, inspection: &mut Inspection) {
         let cluster = self.world.cluster.clone();
-        (0..cluster.len()).for_each(|at| cluster.let_move(at));
+        (0..cluster.len()).for_each(|at| cluster.start_layout_workers(at));
         let mut waited = std::time::Duration::ZERO;
         while !self.is_settled() && waited < super::SETTLED_WITHIN {
-            self.world.dice.wait(super::AFTER_A_STEP).await;
-            waited += super::AFTER_A_STEP;
-            inspection.see(&self.world);
+            self.world.sim.sleep(super::STEP_DELAY).await;
+            waited += super::STEP_DELAY;
+            inspection.inspect(&self.world);
         }
     }
 
@@ -302,22 +314,22 @@ impl Succession {
     }
 }
 
-/// All layouts, the first as everybody knows it. This line of partitions is on the stage.
-fn all(plot: &Plot, cluster: &SimulatedCluster, on_stage: Partition) -> Vec<Layout> {
+/// Builds all layouts, starting with the cluster's initial one. Only the partitions with the replicas of `moving` move.
+fn all(plan: &ReplayPlan, cluster: &SimulatedCluster, moving: Partition) -> Vec<Layout> {
     let (mut layouts, mut nodes) = (vec![cluster.first_layout().clone()], cluster.members());
-    // As scenarios number them, not in order of ids.
+    // Use the scenario's numbering instead of the order of IDs.
     nodes.sort_by_key(|member| cluster.at(member.id));
-    let backstage = u8::try_from(cluster.len() - 1).expect("a scenario has few nodes");
-    for (number, replicas) in (1_u8..).zip(&plot.layouts).skip(1) {
-        let forced = plot.force.as_ref().filter(|force| force.layout == number);
-        let forced = forced.map(|force| decree(&layouts, force, cluster));
-        let mut before = layouts.last().expect("there is a first one").clone();
+    let auxiliary = u8::try_from(cluster.len() - 1).expect("a scenario has few nodes");
+    for (number, replicas) in (1_u8..).zip(&plan.layouts).skip(1) {
+        let forced = plan.force.as_ref().filter(|force| force.layout == number);
+        let forced = forced.map(|force| forced_declaration(&layouts, force, cluster));
+        let mut before = layouts.last().expect("there is an initial layout").clone();
         let (version, previous) = (before.version.next(), before.hash());
         let lost = forced.iter().flat_map(|forced| &forced.lost);
         lost.for_each(|lost| before.members.retain(|member| member.id != *lost));
-        let of = |line: Partition| match line == on_stage {
+        let of = |line: Partition| match line == moving {
             true => places(&before, &nodes, replicas),
-            false => places(&before, &nodes, &[backstage]),
+            false => places(&before, &nodes, &[auxiliary]),
         };
         let next = Layout {
             version,
@@ -332,17 +344,17 @@ fn all(plot: &Plot, cluster: &SimulatedCluster, on_stage: Partition) -> Vec<Layo
     layouts
 }
 
-/// The decree of an operator who knows these layouts, and of no retired one.
-fn decree(layouts: &[Layout], force: &Force, cluster: &SimulatedCluster) -> Forced {
+/// The declaration of lost nodes by an operator who knows these layouts, and considers none of them retired.
+fn forced_declaration(layouts: &[Layout], force: &Force, cluster: &SimulatedCluster) -> Forced {
     let mut knowledge = Knowledge::of(layouts[0].clone());
     for layout in &layouts[1..] {
-        knowledge.learn(layout.clone()).expect("they follow each other");
+        knowledge.learn(layout.clone()).expect("the layouts are consecutive");
     }
     let lost = force.lost.iter().map(|node| cluster.id(usize::from(*node)));
-    Forced::judge(&knowledge, Epoch(1), lost.collect())
+    Forced::assess(&knowledge, Epoch(1), lost.collect())
 }
 
-/// Does the node have to sync?
+/// Whether the node has to sync the partition.
 fn is_due(layouts: &Layouts, partition: Partition) -> bool {
     let known = layouts.now();
     let me = known.peer.me;
@@ -350,7 +362,7 @@ fn is_due(layouts: &Layouts, partition: Partition) -> bool {
     newest.is_some_and(|newest| newest.holds(me, partition) && known.synced(partition, me) < newest.version)
 }
 
-/// Between two tries of a sync.
+/// Waits between two attempts of a sync.
 async fn pause(env: &Env) {
-    env.clock.sleep(super::BETWEEN_SYNCS).await;
+    env.clock.sleep(super::SYNC_RETRY_DELAY).await;
 }

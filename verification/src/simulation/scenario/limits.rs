@@ -1,89 +1,98 @@
-//! The limits of nodes on a stage: nothing happens by the clock, but what the scenario wants.
+//! The limits of the nodes in a scenario replay. No timer fires unless the scenario requires it.
 
 use std::time::Duration;
 
 use trellis_model::operations::script::Kind;
 use trellis_model::operations::value::OpIndex;
-use trellis_model::worlds::rows::{Cue, Plot};
+use trellis_model::worlds::rows::{ReplayAction, ReplayPlan};
 use trellis_node::cluster::Limits;
 use trellis_spec::register::WriteMode;
 
-/// After so long, an operation that the scenario makes impatient is. Everybody else waits for [`FOR_EVER`].
-pub(super) const PATIENCE: Duration = Duration::from_secs(60);
-const FOR_EVER: Duration = Duration::from_secs(24 * 3600);
-/// A retry comes at once.
+/// The straggler timeout of operations that time out in the scenario. All others use [`FOREVER`].
+pub(super) const STRAGGLER_TIMEOUT: Duration = Duration::from_secs(60);
+const FOREVER: Duration = Duration::from_secs(24 * 3600);
+/// Retries start immediately.
 const CONTENTION_PAUSE_MAX_MS: u64 = 1;
-/// One unit of the model's clocks. Nothing that nodes do by themselves takes so long.
+/// One unit of the model's clocks. It is longer than anything that nodes do without a step.
 pub(super) const CLOCK_UNIT: Duration = Duration::from_secs(10);
 
-/// Those of the node `at`.
-pub(crate) fn of(plot: &Plot, at: usize) -> Limits {
+/// The limits of node `at`.
+pub(crate) fn of(plan: &ReplayPlan, at: usize) -> Limits {
     let limits = Limits {
-        patience_ms: ms(patience(plot, at)),
-        ..of_all(plot)
+        patience_ms: ms(straggler_timeout(plan, at)),
+        ..of_all(plan)
     };
-    let deed = at.checked_sub(plot.replicas.into()).and_then(|op| plot.deeds.get(op));
-    let (Some(share), Some(deed)) = (&plot.block, deed) else {
+    let op_spec = at.checked_sub(plan.replicas.into()).and_then(|op| plan.deeds.get(op));
+    let (Some(scenario), Some(op_spec)) = (&plan.block, op_spec) else {
         return limits;
     };
-    // Here it matters until when a version may be proposed: that is told by the clock of its node, to which the longest
-    // difference to others would be added.
-    let valid_s = share.valid * CLOCK_UNIT.as_secs();
+    // The deadline for proposing a version matters here. It is computed from the node's clock plus the maximum skew, so
+    // the skew is set to zero.
+    let valid_s = scenario.valid * CLOCK_UNIT.as_secs();
     Limits {
         clock_skew_max_ms: 0,
         upload_valid_s: valid_s,
         upload_least_s: valid_s,
-        unconditional_writes: match deed.kind == Kind::Delete {
+        unconditional_writes: match op_spec.kind == Kind::Delete {
             true => WriteMode::Strict,
-            false => plot.mode,
+            false => plan.mode,
         },
         ..limits
     }
 }
 
-/// Those that all nodes have in common.
-pub(super) fn of_all(plot: &Plot) -> Limits {
-    let for_ever = ms(FOR_EVER);
+/// The limits that all nodes share.
+pub(super) fn of_all(plan: &ReplayPlan) -> Limits {
+    let forever = ms(FOREVER);
     Limits {
-        unconditional_writes: plot.mode,
-        request_deadline_ms: for_ever,
-        patience_ms: for_ever,
-        linger_ms: for_ever,
-        greet_interval_ms: for_ever,
-        block_deadline_ms: for_ever,
-        // Bodies are blocks: a reader never has to ask again for the rest of a row.
+        unconditional_writes: plan.mode,
+        request_deadline_ms: forever,
+        patience_ms: forever,
+        linger_ms: forever,
+        greet_interval_ms: forever,
+        block_deadline_ms: forever,
+        // All bodies are stored in blocks, so a reader never needs a second request for the rest of a row.
         inline_max_bytes: 0,
-        upload_valid_s: FOR_EVER.as_secs(),
-        upload_least_s: FOR_EVER.as_secs(),
+        upload_valid_s: FOREVER.as_secs(),
+        upload_least_s: FOREVER.as_secs(),
         contention_pause_max_ms: CONTENTION_PAUSE_MAX_MS,
-        clock_skew_max_ms: for_ever,
-        scan_max_rows: plot.page_limit.min(Limits::default().scan_max_rows),
-        scan_deadline_ms: for_ever,
-        deletion_abandoned_ms: for_ever,
+        clock_skew_max_ms: forever,
+        scan_max_rows: plan.page_limit.min(Limits::default().scan_max_rows),
+        scan_deadline_ms: forever,
+        deletion_abandoned_ms: forever,
         collect_grace_ms: 0,
         ..Limits::default()
     }
 }
 
-/// How patient a node is: only those that the scenario makes impatient ever are, and those that pull from themselves, when
-/// others had time to answer.
-fn patience(plot: &Plot, at: usize) -> Duration {
-    let is_at = |op: OpIndex| match plot.syncer(op) {
+/// The straggler timeout of a node. It is short only if the node times out in the scenario, or pulls from itself after
+/// its peers have had time to reply.
+fn straggler_timeout(plan: &ReplayPlan, at: usize) -> Duration {
+    let is_at = |op: OpIndex| match plan.syncer(op) {
         Some(node) => usize::from(node) == at,
-        None => usize::from(plot.replicas) + usize::from(op.0) == at,
+        None => usize::from(plan.replicas) + usize::from(op.0) == at,
     };
-    let is_impatient = |cue: &Cue| match cue {
-        Cue::Patience(tired) => is_at(*tired),
-        Cue::Message { op, node, .. } => is_at(*op) && usize::from(*node) == at,
-        Cue::Hear { .. } | Cue::Late { .. } | Cue::GiveUp(_) | Cue::GoOn(_) | Cue::Crash { .. } | Cue::Other(_) => {
+    let times_out = |action: &ReplayAction| match action {
+        ReplayAction::Patience(op) => is_at(*op),
+        ReplayAction::Message { op, node, .. } => is_at(*op) && usize::from(*node) == at,
+        ReplayAction::Hear { .. }
+        | ReplayAction::Late { .. }
+        | ReplayAction::GiveUp(_)
+        | ReplayAction::GoOn(_)
+        | ReplayAction::Crash { .. }
+        | ReplayAction::Other(_) => false,
+        ReplayAction::Decide
+        | ReplayAction::Learn { .. }
+        | ReplayAction::Retire { .. }
+        | ReplayAction::Drop { .. }
+        | ReplayAction::Inform { .. } => false,
+        ReplayAction::Force | ReplayAction::Report { .. } | ReplayAction::Forget { .. } | ReplayAction::Block(_) => {
             false
         }
-        Cue::Decide | Cue::Learn { .. } | Cue::Retire { .. } | Cue::Drop { .. } | Cue::Inform { .. } => false,
-        Cue::Force | Cue::Report { .. } | Cue::Forget { .. } | Cue::Block(_) => false,
     };
-    match plot.beats.iter().any(|beat| is_impatient(&beat.cue)) {
-        true => PATIENCE,
-        false => FOR_EVER,
+    match plan.beats.iter().any(|step| times_out(&step.cue)) {
+        true => STRAGGLER_TIMEOUT,
+        false => FOREVER,
     }
 }
 

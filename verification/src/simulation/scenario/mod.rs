@@ -1,165 +1,168 @@
-//! Scenarios of the model, followed by whole nodes.
+//! Replays the model's scenarios on complete nodes.
 //!
-//! A counterexample that the model saved is a list of steps: which replica handles which request, which answer is heard,
-//! which client gives up. [`play`] lets whole nodes take the same steps in the same order. Each operation of the script
-//! is asked of a node of its own that holds nothing, whose clock stands where the model has it; all messages about the
-//! scenario's rows wait on a [`Stage`](super::stage::Stage) until a step calls for them.
+//! A scenario that the model saved is a list of steps: which replica handles which request, which reply arrives, and
+//! which client gives up. [`run_scenario`] makes nodes take the same steps in the same order. Each operation is
+//! coordinated by a dedicated node that stores nothing, and whose clock is set as in the model. An interceptor holds
+//! all messages about the scenario's rows until a step delivers them.
 //!
-//! After each step the nodes are compared with the model: what was asked, what was answered, who was told what. Where
-//! they differ, they have *parted*, which is what sound nodes must do at some step of a mutant's counterexample. Then
-//! everything that waits is let go, and what clients were told in all goes to the checkers of histories.
+//! After each step, the requests, replies and client responses are compared with the model. If they differ, the replay
+//! has *diverged*, as correct nodes must at some step of a mutant's counterexample. All held messages are then
+//! released, and the history checkers validate the clients' responses.
 //!
-//! # What the model leaves open
+//! # Approximations
 //!
-//! - Nothing happens by the clock. Deadlines and pauses of nodes are hours long, except where the scenario makes an operation
-//!   impatient: then a minute passes, for all that are impatient in it.
-//! - A coordinator that gives up in the model is a node that dies: its client hears nothing, its messages are on their way.
-//! - Reads of a bucket's row and gate pass at once, since the model's deletion knows the bucket and a node must look; what these
-//!   rows held is not compared. Scans of uploads, which the model does not have, pass too.
-//! - Nodes part, with that reason, where a step asks for what nobody can tell a node to do: to lose what was not flushed, to take
-//!   a stamp at a given moment, to read for a pull before it adopts the view, to forget a row that the scenario does not name.
-//! - Lost disks are not staged: nodes learn of them from greetings, which the stage does not hold back.
+//! - No timer fires. Deadlines and intervals are hours long, unless an operation times out in the scenario. A minute
+//!   then passes, for all operations that time out in it.
+//! - A coordinator that gives up in the model crashes: its client gets no response, and its messages stay in flight.
+//! - Reads of a bucket's row and gate are not held, because the model's deletion already knows the bucket whereas a
+//!   node must read it. The contents of these rows are not compared. Scans of uploads, which the model does not have,
+//!   are not held either.
+//! - The replay diverges at a step that a node cannot be made to take: losing unflushed writes, taking a stamp at a
+//!   given moment, reading for a pull before adopting the view, or purging a row that the scenario does not name.
+//! - Lost disks are not replayed. Nodes detect them through greetings, which the interceptor does not hold.
 
-mod actors;
 mod blocks;
 mod client;
-mod collecting;
 mod election;
-mod forgetting;
+mod gc;
+mod harness;
 mod layouts;
 mod limits;
+mod purger;
 
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
 
 use trellis_model::operations::value::{Key, OpIndex};
-use trellis_model::worlds::rows::{Action, Ask, Asked, Beat, Cue, Heard, Plot, Said, Verdict};
+use trellis_model::worlds::rows::{
+    Action, ReplayAction, ReplayPlan, ReplayStep, ReplyDelivery, ReplySummary, RequestKind, RequestSummary, Verdict,
+};
 use trellis_node::testing::simulation::Simulation;
 
-use super::stage::subject::{show, without_content};
-use super::stage::{Which, name};
+use super::interceptor::subject::{show, without_content};
+use super::interceptor::{Which, name};
 use crate::history::report::Report;
 use crate::history::{self, Operation};
-use actors::Actors;
-use layouts::Succession;
+use harness::Harness;
+use layouts::LayoutSequence;
 
-/// Nodes have so long for what follows a step by itself: pauses between tries, requests that are sent again.
-const FOLLOWED_WITHIN: Duration = Duration::from_secs(3);
-/// How often that is looked at.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
-/// After this long, everything that a step causes by itself has happened.
-const AFTER_A_STEP: Duration = Duration::from_millis(40);
-/// A sync that was interrupted is begun again after this long.
-const BETWEEN_SYNCS: Duration = Duration::from_millis(1);
-/// With nothing held back any more, transitions have so long to end; some cannot, for nodes are dead.
+/// The time allowed for the automatic consequences of a step, such as backoffs and resent requests.
+const STEP_TIMEOUT: Duration = Duration::from_secs(3);
+/// The polling interval during that time.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// The time in which all direct effects of a step have happened.
+const STEP_DELAY: Duration = Duration::from_millis(40);
+/// The delay before an interrupted sync restarts.
+const SYNC_RETRY_DELAY: Duration = Duration::from_millis(1);
+/// The time allowed for transitions once all messages are released. Some cannot finish, because nodes are down.
 const SETTLED_WITHIN: Duration = Duration::from_secs(30);
 
-/// What came of a scenario.
+/// The result of replaying a scenario.
 #[derive(Debug)]
-pub struct Played {
-    /// Its claim and its world.
+pub struct ScenarioReport {
+    /// The scenario's claim and world.
     pub title: String,
-    /// How many steps it has.
+    /// The number of steps in the scenario.
     pub steps: usize,
-    /// What the model said of them.
+    /// The model's verdict on those steps.
     pub verdict: Verdict,
-    /// Where and why the nodes did not follow any more, if they did not.
-    pub parted: Option<Parted>,
-    /// What clients asked and were told.
+    /// Where and why the nodes diverged from the model, if they did.
+    pub divergence: Option<Divergence>,
+    /// The clients' requests and responses.
     pub history: Vec<Operation>,
-    /// What is wrong with that, in words; empty when all is well.
-    pub faults: Vec<String>,
+    /// Descriptions of the violations. Empty if there are none.
+    pub violations: Vec<String>,
 }
 
-/// Where nodes did something else than the model.
+/// The step at which the nodes behaved differently from the model.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Parted {
-    /// The step that they did not follow, counted from one.
+pub struct Divergence {
+    /// The number of the step, counted from one. Zero if the setup failed.
     pub step: usize,
-    /// The step as the model tells it.
+    /// The model's description of the step.
     pub line: String,
-    /// What was different.
+    /// The difference.
     pub why: String,
 }
 
-/// Lets whole nodes follow a scenario of this title.
-pub fn play(title: String, plot: Plot, seed: u64) -> Played {
-    Simulation::run(seed, move |simulation| perform(title, plot, simulation))
+/// Replays a scenario on complete nodes.
+pub fn run_scenario(title: String, plan: ReplayPlan, seed: u64) -> ScenarioReport {
+    Simulation::run(seed, move |simulation| replay_and_check(title, plan, simulation))
 }
 
-async fn perform(title: String, plot: Plot, simulation: Simulation) -> Played {
-    let (steps, verdict) = (plot.beats.len(), plot.verdict);
-    let parted = match Play::begin(&plot, &simulation).await {
-        Ok(mut play) => {
-            let parted = play.follow().await;
-            let (history, mut faults) = play.actors.finish().await;
-            let judged = history::check(&history);
-            if !judged.is_good() {
+async fn replay_and_check(title: String, plan: ReplayPlan, simulation: Simulation) -> ScenarioReport {
+    let (steps, verdict) = (plan.beats.len(), plan.verdict);
+    let divergence = match Replay::begin(&plan, &simulation).await {
+        Ok(mut replay) => {
+            let divergence = replay.follow().await;
+            let (history, mut violations) = replay.harness.finish().await;
+            let checked = history::check(&history);
+            if !checked.is_good() {
                 let report = Report {
-                    verdict: &judged,
+                    verdict: &checked,
                     history: &history,
                 };
-                faults.push(report.to_string());
+                violations.push(report.to_string());
             }
-            return Played {
+            return ScenarioReport {
                 title,
                 steps,
                 verdict,
-                parted,
+                divergence,
                 history,
-                faults,
+                violations,
             };
         }
-        Err(parted) => Some(parted),
+        Err(divergence) => Some(divergence),
     };
-    Played {
+    ScenarioReport {
         title,
         steps,
         verdict,
-        parted,
+        divergence,
         history: Vec::new(),
-        faults: Vec::new(),
+        violations: Vec::new(),
     }
 }
 
-/// Why nobody takes a single step.
-fn beyond(why: &str) -> Parted {
-    Parted {
+/// The divergence of a scenario that cannot be set up.
+fn setup_failure(why: &str) -> Divergence {
+    Divergence {
         step: 0,
         line: "before the first step".to_owned(),
         why: why.to_owned(),
     }
 }
 
-/// A scenario that is being followed.
-struct Play<'a> {
-    plot: &'a Plot,
+/// A replay in progress.
+struct Replay<'a> {
+    plan: &'a ReplayPlan,
     simulation: Simulation,
-    actors: Actors,
+    harness: Harness,
 }
 
-impl<'a> Play<'a> {
-    /// Everybody takes their places; or why they cannot.
-    async fn begin(plot: &'a Plot, simulation: &Simulation) -> Result<Self, Parted> {
-        let actors = Actors::begin(plot, simulation).await.map_err(beyond)?;
-        Ok(Play {
-            plot,
+impl<'a> Replay<'a> {
+    /// Sets up the replay, or returns why that is impossible.
+    async fn begin(plan: &'a ReplayPlan, simulation: &Simulation) -> Result<Self, Divergence> {
+        let harness = Harness::begin(plan, simulation).await.map_err(setup_failure)?;
+        Ok(Replay {
+            plan,
             simulation: simulation.clone(),
-            actors,
+            harness,
         })
     }
 
-    /// Step by step, until nodes do something else.
-    async fn follow(&mut self) -> Option<Parted> {
-        for (index, beat) in self.plot.beats.iter().enumerate() {
-            let taken = match self.take(beat).await {
-                Ok(()) => self.compare(index, beat).await,
+    /// Takes one step after another, until the nodes diverge.
+    async fn follow(&mut self) -> Option<Divergence> {
+        for (index, step) in self.plan.beats.iter().enumerate() {
+            let taken = match self.take(step).await {
+                Ok(()) => self.compare(index, step).await,
                 Err(why) => Err(why),
             };
             if let Err(why) = taken {
-                return Some(Parted {
+                return Some(Divergence {
                     step: index + 1,
-                    line: beat.line.clone(),
+                    line: step.line.clone(),
                     why,
                 });
             }
@@ -167,229 +170,239 @@ impl<'a> Play<'a> {
         None
     }
 
-    async fn take(&mut self, beat: &Beat) -> Result<(), String> {
-        match &beat.cue {
-            Cue::Message {
+    async fn take(&mut self, step: &ReplayStep) -> Result<(), String> {
+        match &step.cue {
+            ReplayAction::Message {
                 op,
                 node,
-                asked,
-                said,
-                heard,
-            } => self.message(*op, *node, (*asked, *said), *heard).await,
-            Cue::Hear { op, node } => {
-                let path = (self.asker(*op), usize::from(*node));
-                let answer = self.actors.stage.answer(path);
-                let answer = answer.ok_or_else(|| format!("#{} has no answer on its way", op.0))?;
-                self.actors.stage.release(answer);
+                asked: request,
+                said: reply,
+                heard: delivery,
+            } => self.message(*op, *node, (*request, *reply), *delivery).await,
+            ReplayAction::Hear { op, node } => {
+                let path = (self.sender(*op), usize::from(*node));
+                let held_reply = self.harness.interceptor.held_reply(path);
+                let held_reply = held_reply.ok_or_else(|| format!("#{} has no pending reply", op.0))?;
+                self.harness.interceptor.release(held_reply);
                 Ok(())
             }
-            Cue::Late { op, node, asked } => {
-                let op = op.ok_or("whose message that is cannot be told")?;
+            ReplayAction::Late { op, node, asked } => {
+                let op = op.ok_or("the message belongs to no known operation")?;
                 self.deliver(op, *node, *asked, Which::Oldest).await.map(|_| ())
             }
-            // Time passes until the operation is tired of waiting, which its node's limits decide.
-            Cue::Patience(_) => {
-                self.simulation.sleep(limits::PATIENCE).await;
+            // Let the operation's straggler timeout expire, which is set in its node's limits.
+            ReplayAction::Patience(_) => {
+                self.simulation.sleep(limits::STRAGGLER_TIMEOUT).await;
                 Ok(())
             }
-            // A coordinator that gives up is one that died: its client hears nothing, its messages are under way.
-            Cue::GiveUp(op) => {
-                self.actors.crash(*op);
+            // The coordinator crashes: its client gets no response, and its messages stay in flight.
+            ReplayAction::GiveUp(op) => {
+                self.harness.crash(*op);
                 Ok(())
             }
-            // What exists, and nobody knows of; and what a node does at once.
-            Cue::Decide | Cue::GoOn(_) => Ok(()),
-            Cue::Force => {
-                self.actors.lose();
+            // No node knows of a layout when it is decided, and a coordinator continues without being prompted.
+            ReplayAction::Decide | ReplayAction::GoOn(_) => Ok(()),
+            ReplayAction::Force => {
+                self.harness.crash_lost_nodes();
                 Ok(())
             }
-            Cue::Learn { node } => self.succession()?.learn(usize::from(*node)),
-            Cue::Retire { node, to } => self.succession()?.retire(usize::from(*node), *to),
-            Cue::Drop { node } => {
-                self.succession()?.drop_rows(usize::from(*node)).await?;
-                match &self.actors.blocks {
+            ReplayAction::Learn { node } => self.sequence()?.learn(usize::from(*node)),
+            ReplayAction::Retire { node, to } => self.sequence()?.retire(usize::from(*node), *to),
+            ReplayAction::Drop { node } => {
+                self.sequence()?.drop_rows(usize::from(*node)).await?;
+                match &self.harness.blocks {
                     Some(blocks) => blocks.check_left(usize::from(*node)),
                     None => Ok(()),
                 }
             }
-            Cue::Inform { op, node } => self.succession()?.inform(self.asker(*op), usize::from(*node)),
-            Cue::Report { node, row } => self.actors.forgetting.report((*node).into(), *row).await,
-            Cue::Forget { node, row } => self.forget((*node).into(), *row).await,
-            Cue::Block(cue) => self.take_with_block(*cue).await,
-            Cue::Crash { .. } => Err("what a crash loses is not staged".to_owned()),
-            Cue::Other(action) => Err(unstaged(*action).to_owned()),
+            ReplayAction::Inform { op, node } => self.sequence()?.inform(self.sender(*op), usize::from(*node)),
+            ReplayAction::Report { node, row } => self.harness.purger.report((*node).into(), *row).await,
+            ReplayAction::Forget { node, row } => self.purge((*node).into(), *row).await,
+            ReplayAction::Block(action) => self.take_with_block(*action).await,
+            ReplayAction::Crash { .. } => Err("the loss of state in a crash cannot be replayed".to_owned()),
+            ReplayAction::Other(action) => Err(unsupported_reason(*action).to_owned()),
         }
     }
 
-    /// With one layout, steps do not say who reported what: everybody did, before anybody forgot it.
-    async fn forget(&mut self, node: usize, row: Key) -> Result<(), String> {
-        let forgetting = &mut self.actors.forgetting;
-        if self.plot.layouts.len() < 2 {
-            for node in 0..self.plot.replicas {
-                forgetting.report(node.into(), row).await?;
+    /// With one layout, the scenario has no report steps: all replicas report before any of them purges.
+    async fn purge(&mut self, node: usize, row: Key) -> Result<(), String> {
+        let purger = &mut self.harness.purger;
+        if self.plan.layouts.len() < 2 {
+            for node in 0..self.plan.replicas {
+                purger.report(node.into(), row).await?;
             }
         }
-        forgetting.forget(node, row).await
+        purger.purge(node, row).await
     }
 
-    fn succession(&self) -> Result<&Succession, String> {
-        self.actors
-            .succession
+    fn sequence(&self) -> Result<&LayoutSequence, String> {
+        self.harness
+            .sequence
             .as_ref()
             .ok_or_else(|| "there is one layout".to_owned())
     }
 
     /// The node where an operation or a sync runs.
-    fn asker(&self, op: OpIndex) -> usize {
-        self.plot.syncer(op).map_or_else(|| self.actors.home(op), usize::from)
+    fn sender(&self, op: OpIndex) -> usize {
+        self.plan
+            .syncer(op)
+            .map_or_else(|| self.harness.coordinator_of(op), usize::from)
     }
 
     async fn message(
         &mut self,
         op: OpIndex,
         node: u8,
-        (asked, expected): (Asked, Said),
-        heard: Heard,
+        (request, expected): (RequestSummary, ReplySummary),
+        delivery: ReplyDelivery,
     ) -> Result<(), String> {
-        if self.asker(op) == usize::from(node) {
-            return self.ask_itself(asked).await;
+        if self.sender(op) == usize::from(node) {
+            return self.call_self(request).await;
         }
-        self.actors.start(op);
-        let (id, said) = self.deliver(op, node, asked, Which::Newest).await?;
-        let expected = if asked.row.is_some_and(|row| row.0 >= self.plot.keys) {
+        self.harness.start(op);
+        let (id, reply) = self.deliver(op, node, request, Which::Newest).await?;
+        let expected = if request.row.is_some_and(|row| row.0 >= self.plan.keys) {
             without_content(expected)
         } else {
             expected
         };
-        if said != expected {
-            return Err(format!("the model's replica says {expected:?}, the node {said:?}"));
+        if reply != expected {
+            return Err(format!("the model's replica replies {expected:?}, the node {reply:?}"));
         }
-        match heard {
-            Heard::AtOnce => self.actors.stage.release(id),
-            Heard::NotYet => {}
-        }
-        Ok(())
-    }
-
-    /// A node that syncs asks itself for rows when others had time to tell theirs, and for anything else at once.
-    async fn ask_itself(&self, asked: Asked) -> Result<(), String> {
-        if asked.deed == Ask::Pull {
-            self.simulation.sleep(limits::PATIENCE).await;
+        match delivery {
+            ReplyDelivery::AtOnce => self.harness.interceptor.release(id),
+            ReplyDelivery::NotYet => {}
         }
         Ok(())
     }
 
-    /// Has a node handle what an operation asks it.
-    async fn deliver(&self, op: OpIndex, node: u8, asked: Asked, which: Which) -> Result<(u64, Said), String> {
-        let request = self.request(op, node, asked, which).await?;
-        let delivered = self.actors.stage.deliver(request).await;
-        delivered.ok_or_else(|| format!("{} does not answer #{}", name(usize::from(node)), op.0))
+    /// A syncing node pulls its own rows once its peers have had time to reply. Other requests to itself are served
+    /// immediately.
+    async fn call_self(&self, request: RequestSummary) -> Result<(), String> {
+        if request.deed == RequestKind::Pull {
+            self.simulation.sleep(limits::STRAGGLER_TIMEOUT).await;
+        }
+        Ok(())
     }
 
-    /// What an operation asks a node, once it does.
-    async fn request(&self, op: OpIndex, node: u8, asked: Asked, which: Which) -> Result<u64, String> {
-        let (stage, home) = (&self.actors.stage, self.asker(op));
+    /// Delivers an operation's request to a node. Returns the message's ID and the reply.
+    async fn deliver(
+        &self,
+        op: OpIndex,
+        node: u8,
+        request: RequestSummary,
+        which: Which,
+    ) -> Result<(u64, ReplySummary), String> {
+        let request = self.request(op, node, request, which).await?;
+        let delivered = self.harness.interceptor.deliver(request).await;
+        delivered.ok_or_else(|| format!("{} does not reply to #{}", name(usize::from(node)), op.0))
+    }
+
+    /// Waits until an operation has sent a request to a node, and returns the message's ID.
+    async fn request(&self, op: OpIndex, node: u8, request: RequestSummary, which: Which) -> Result<u64, String> {
+        let (interceptor, from) = (&self.harness.interceptor, self.sender(op));
         let mut waited = Duration::ZERO;
         loop {
-            match stage.request((home, usize::from(node)), asked, which) {
+            match interceptor.request((from, usize::from(node)), request, which) {
                 Some(id) => return Ok(id),
-                None if waited >= FOLLOWED_WITHIN => {
-                    let (asked, name) = (show(asked), name(usize::from(node)));
+                None if waited >= STEP_TIMEOUT => {
+                    let (request, name) = (show(request), name(usize::from(node)));
                     return Err(format!(
-                        "#{} sends no {asked} to {name}: {}",
+                        "#{} sends no {request} to {name}: {}",
                         op.0,
-                        stage.requests_of(home)
+                        interceptor.requests_of(from)
                     ));
                 }
-                None => self.simulation.sleep(LOOK_EVERY).await,
+                None => self.simulation.sleep(POLL_INTERVAL).await,
             }
-            waited += LOOK_EVERY;
+            waited += POLL_INTERVAL;
         }
     }
 
-    /// A node must say that it is synced before long.
+    /// Waits until a node reports itself synced, or fails after a timeout.
     async fn expect_synced(&self, node: usize, version: u8) -> Result<(), String> {
         let mut waited = Duration::ZERO;
-        while !self.succession()?.is_synced(node, version) {
-            if waited >= FOLLOWED_WITHIN {
+        while !self.sequence()?.is_synced(node, version) {
+            if waited >= STEP_TIMEOUT {
                 return Err(format!("{} is not synced for layout {version}", name(node)));
             }
-            self.simulation.sleep(LOOK_EVERY).await;
-            waited += LOOK_EVERY;
+            self.simulation.sleep(POLL_INTERVAL).await;
+            waited += POLL_INTERVAL;
         }
         Ok(())
     }
 
-    /// Those who are told something now are told the same, and nobody else is told anything.
-    async fn compare(&mut self, index: usize, beat: &Beat) -> Result<(), String> {
-        for (op, outcome) in &beat.told {
+    /// Checks that the same clients receive the same responses as in the model at this step, and that no other client
+    /// receives one.
+    async fn compare(&mut self, index: usize, step: &ReplayStep) -> Result<(), String> {
+        for (op, outcome) in &step.told {
             let mut waited = Duration::ZERO;
-            while self.actors.told(*op).is_none() && waited < FOLLOWED_WITHIN {
-                self.simulation.sleep(LOOK_EVERY).await;
-                waited += LOOK_EVERY;
+            while self.harness.received(*op).is_none() && waited < STEP_TIMEOUT {
+                self.simulation.sleep(POLL_INTERVAL).await;
+                waited += POLL_INTERVAL;
             }
-            self.actors.expect(*op, outcome).await?;
+            self.harness.expect(*op, outcome).await?;
         }
-        for (node, version) in &beat.synced {
+        for (node, version) in &step.synced {
             self.expect_synced((*node).into(), *version).await?;
         }
-        self.simulation.sleep(AFTER_A_STEP).await;
-        self.actors.inspect();
-        if self.actors.succession.is_some() {
-            self.simulation.sleep(AFTER_A_STEP).await;
+        self.simulation.sleep(STEP_DELAY).await;
+        self.harness.inspect();
+        if self.harness.sequence.is_some() {
+            self.simulation.sleep(STEP_DELAY).await;
         }
-        if let Some((op, outcome)) = self.actors.told_unexpectedly() {
-            return Err(format!("#{} is told here: {outcome:?}", op.0));
+        if let Some((op, outcome)) = self.harness.unexpected_outcome() {
+            return Err(format!("#{} unexpectedly received {outcome:?}", op.0));
         }
-        match (&self.actors.blocks, &self.plot.block) {
-            (Some(blocks), Some(share)) => blocks.compare(&share.held[index]),
+        match (&self.harness.blocks, &self.plan.block) {
+            (Some(blocks), Some(scenario)) => blocks.compare(&scenario.held[index]),
             (Some(_) | None, _) => Ok(()),
         }
     }
 }
 
-/// Why nodes cannot be told to do this.
-fn unstaged(action: Action) -> &'static str {
+/// Why nodes cannot be made to take this action.
+fn unsupported_reason(action: Action) -> &'static str {
     match action {
-        Action::Restamp { .. } => "when a node takes its next stamp is its own affair",
-        Action::Flush { .. } => "when a disk flushes is not staged",
-        Action::Repair { .. } => "nodes do not repair each other so",
-        Action::ForgetOther { .. } => "rows that the scenario does not name are not there to be forgotten",
-        Action::Snapshot { .. } => "when a node reads what it tells is its own affair",
-        Action::LoseDisk { .. } => "disks that lose everything are not staged",
-        Action::Deliver { .. } | Action::Serve { .. } | Action::Hear { .. } => "it is a cue of its own",
-        Action::Late { .. } | Action::Patience { .. } | Action::GiveUp { .. } => "it is a cue of its own",
-        Action::Learn { .. } | Action::Retire { .. } | Action::Drop { .. } => "it is a cue of its own",
-        Action::Inform { .. } | Action::Decide | Action::GoOn { .. } => "it is a cue of its own",
-        Action::Report { .. } | Action::Forget { .. } | Action::Crash { .. } => "it is a cue of its own",
+        Action::Restamp { .. } => "the time at which a node takes a stamp cannot be controlled",
+        Action::Flush { .. } => "the time at which a disk flushes cannot be controlled",
+        Action::Repair { .. } => "nodes have no such repair step",
+        Action::ForgetOther { .. } => "rows outside the scenario do not exist and cannot be purged",
+        Action::Snapshot { .. } => "the time at which a node reads for a reply cannot be controlled",
+        Action::LoseDisk { .. } => "lost disks cannot be replayed",
+        Action::Deliver { .. } | Action::Serve { .. } | Action::Hear { .. } => "it has a dedicated replay action",
+        Action::Late { .. } | Action::Patience { .. } | Action::GiveUp { .. } => "it has a dedicated replay action",
+        Action::Learn { .. } | Action::Retire { .. } | Action::Drop { .. } => "it has a dedicated replay action",
+        Action::Inform { .. } | Action::Decide | Action::GoOn { .. } => "it has a dedicated replay action",
+        Action::Report { .. } | Action::Forget { .. } | Action::Crash { .. } => "it has a dedicated replay action",
     }
 }
 
-impl Played {
-    /// Whether clients were told nothing wrong.
+impl ScenarioReport {
+    /// Whether no violation was found.
     pub fn is_good(&self) -> bool {
-        self.faults.is_empty()
+        self.violations.is_empty()
     }
 
-    /// How many steps the nodes took as the model does.
+    /// The number of steps in which the nodes behaved like the model.
     pub fn followed(&self) -> usize {
-        self.parted
+        self.divergence
             .as_ref()
-            .map_or(self.steps, |parted| parted.step.saturating_sub(1))
+            .map_or(self.steps, |divergence| divergence.step.saturating_sub(1))
     }
 }
 
-impl Display for Played {
+impl Display for ScenarioReport {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{}: the model says {:?}", self.title, self.verdict)?;
+        writeln!(f, "{}: the model's verdict is {:?}", self.title, self.verdict)?;
         writeln!(f, "followed to step {} of {}", self.followed(), self.steps)?;
-        if let Some(Parted { step, line, why }) = &self.parted {
-            writeln!(f, "parted at step {step}: {line}\n    but {why}")?;
+        if let Some(Divergence { step, line, why }) = &self.divergence {
+            writeln!(f, "diverged at step {step}: {line}\n    but {why}")?;
         }
-        for fault in &self.faults {
-            writeln!(f, "FAULT {fault}")?;
+        for violation in &self.violations {
+            writeln!(f, "FAULT {violation}")?;
         }
-        let word = if self.is_good() { "nothing wrong" } else { "BAD" };
+        let word = if self.is_good() { "no violations" } else { "BAD" };
         write!(f, "{} operations: {word}", self.history.len())
     }
 }

@@ -9,7 +9,7 @@ use trellis_spec::row::RowKey;
 use trellis_spec::shard::ShardMap;
 
 use super::World;
-use super::clients::fleeting;
+use super::clients::transient;
 use super::inspection::location::current_map;
 
 pub(super) use balancers::Balancers;
@@ -19,15 +19,15 @@ pub(super) use recovery::verify;
 /// The buckets that clients do not delete during the faults.
 fn permanent_buckets(world: &World) -> Vec<BucketInfo> {
     let mut buckets = world.journal.buckets();
-    buckets.retain(|bucket| !fleeting::NAMES.contains(&bucket.name.as_str()));
+    buckets.retain(|bucket| !transient::NAMES.contains(&bucket.name.as_str()));
     buckets
 }
 
 /// Counts an event if a range of a permanent bucket is moving. Takes no time and draws no random number.
 pub(super) fn count_if_moving(world: &World, event: &'static str) {
     let is_moving = |bucket: &BucketInfo| current_map(world, bucket).moving().is_some();
-    if world.shape.sharding.is_some() && permanent_buckets(world).iter().any(is_moving) {
-        world.tally.count(event);
+    if world.params.sharding.is_some() && permanent_buckets(world).iter().any(is_moving) {
+        world.counters.count(event);
     }
 }
 
@@ -44,11 +44,11 @@ fn count_finished(world: &World, bucket: &BucketInfo, map: &ShardMap) {
     let starts = |map: &ShardMap| -> Vec<RowKey> { map.shards().iter().map(|shard| shard.start.clone()).collect() };
     let (before, after) = (starts(&previous), starts(map));
     let common = before.iter().filter(|start| after.contains(start)).count();
-    world.tally.add("shards: a split finished", after.len() - common);
-    world.tally.add("shards: a merge finished", before.len() - common);
+    world.counters.add("shards: a split finished", after.len() - common);
+    world.counters.add("shards: a merge finished", before.len() - common);
     let starts: Vec<_> = after.iter().map(|start| String::from_utf8_lossy(start)).collect();
     let (name, version) = (&bucket.name, map.version());
-    world.journal.harm(format!(
+    world.journal.log_fault(format!(
         "shard map {version} of {name} has no move, and shards at {starts:?}"
     ));
 }

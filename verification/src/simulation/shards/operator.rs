@@ -10,9 +10,9 @@ use trellis_spec::shard::ShardMap;
 
 use super::{count_finished, permanent_buckets};
 use crate::simulation::World;
-use crate::simulation::clients::fleeting::{self, Named};
-use crate::simulation::clients::session::{Manners, Session};
-use crate::simulation::cluster::Told;
+use crate::simulation::clients::session::{Session, WaitMode};
+use crate::simulation::clients::transient::{self, BucketLookup};
+use crate::simulation::cluster::Response;
 
 /// The operator abandons a request after this time.
 const TIMEOUT: Duration = Duration::from_secs(6);
@@ -35,17 +35,17 @@ pub(crate) async fn with_operator<T>(
     active_key: &dyn Fn(&BucketInfo) -> String,
     work: impl Future<Output = T>,
 ) -> T {
-    let Some(sharding) = world.shape.sharding else {
+    let Some(sharding) = world.params.sharding else {
         return work.await;
     };
     let operator = Operator {
-        session: Session::new(0, world, Manners::Hasty),
+        session: Session::new(0, world, WaitMode::MayAbandon),
         active_key,
     };
     let operate = async {
-        while world.dice.now() < until {
+        while world.sim.now() < until {
             operator.act().await;
-            world.dice.pause(sharding.pause_max).await;
+            world.sim.sleep_up_to(sharding.pause_max).await;
         }
     };
     join(work, Box::pin(operate)).await.0
@@ -53,22 +53,22 @@ pub(crate) async fn with_operator<T>(
 
 impl Operator<'_> {
     async fn act(&self) {
-        let (world, dice) = (&self.session.world, &self.session.world.dice);
+        let (world, sim) = (&self.session.world, &self.session.world.sim);
         let Some((bucket, key)) = self.target().await else {
             return;
         };
         let read = bucket.clone();
-        let map = world.cluster.ask(self.node(), Some(TIMEOUT), |store| async move {
+        let map = world.cluster.send(self.node(), Some(TIMEOUT), |store| async move {
             store.shard_map(&read).await
         });
-        let Told::Answer(Ok(map)) = map.await else { return };
+        let Response::Received(Ok(map)) = map.await else { return };
         count_finished(world, &bucket, &map);
         // A request notifies the planner of the move in progress, and would hide it if no node took that move over.
-        if map.moving().is_some() && dice.percent(90) {
+        if map.moving().is_some() && sim.percent(90) {
             return;
         }
         let boundary = self.boundary(&map);
-        let key = match dice.below(10) {
+        let key = match sim.below(10) {
             0..2 => None,
             2..6 => Some(key),
             _ => Some(format!("{key}~")),
@@ -79,67 +79,67 @@ impl Operator<'_> {
             (None, None) => "split in the middle".to_owned(),
         };
         let key = key.map(|key| ObjectKey::parse(key).expect("keys of the workload are short"));
-        let timeout = if dice.percent(5) {
-            dice.up_to(SHORT_TIMEOUT_MAX)
+        let timeout = if sim.percent(5) {
+            sim.up_to(SHORT_TIMEOUT_MAX)
         } else {
             TIMEOUT
         };
         let (at, name) = (self.node(), bucket.name.clone());
-        let response = world.cluster.ask(at, Some(timeout), |store| async move {
+        let response = world.cluster.send(at, Some(timeout), |store| async move {
             Ok(match boundary {
                 Some(boundary) => store.merge_shards(&bucket, &boundary).await,
                 None => store.split_shard(&bucket, key.as_ref()).await,
             })
         });
         let outcome = match response.await {
-            Told::Answer(Ok(Ok(map))) => {
-                world.tally.count("shards: the operator started a move");
+            Response::Received(Ok(Ok(map))) => {
+                world.counters.count("shards: the operator started a move");
                 format!("started with map {}", map.version())
             }
-            Told::Answer(Err(error) | Ok(Err(ShardError::Store(error)))) => {
-                self.session.note(&error);
+            Response::Received(Err(error) | Ok(Err(ShardError::Store(error)))) => {
+                self.session.count_error(&error);
                 error.to_string()
             }
-            Told::Crashed | Told::HungUp => "no response".to_owned(),
-            Told::Answer(Ok(Err(_))) => return world.tally.count("shards: a request for a move was rejected"),
-            Told::NotSent => return,
+            Response::Crashed | Response::Abandoned => "no response".to_owned(),
+            Response::Received(Ok(Err(_))) => return world.counters.count("shards: a request for a move was rejected"),
+            Response::NotSent => return,
         };
         world
             .journal
-            .harm(format!("{request} in {name}, from node {at}: {outcome}"));
+            .log_fault(format!("{request} in {name}, from node {at}: {outcome}"));
     }
 
     fn node(&self) -> usize {
         let world = &self.session.world;
-        world.dice.below(world.cluster.len())
+        world.sim.below(world.cluster.len())
     }
 
     /// A bucket, and a key that clients use in it.
     async fn target(&self) -> Option<(BucketInfo, String)> {
-        let (world, dice) = (&self.session.world, &self.session.world.dice);
-        if world.shape.deletes_buckets() && dice.percent(30) {
-            let name = *dice.pick(&fleeting::NAMES);
+        let (world, sim) = (&self.session.world, &self.session.world.sim);
+        if world.params.deletes_buckets() && sim.percent(30) {
+            let name = *sim.pick(&transient::NAMES);
             return match self.session.find_bucket(self.node(), name).await? {
-                Named::Bucket(bucket) => Some((bucket, fleeting::random_key(dice))),
-                Named::Nothing => None,
+                BucketLookup::Bucket(bucket) => Some((bucket, transient::random_key(sim))),
+                BucketLookup::Missing => None,
             };
         }
-        let bucket = dice.pick(&permanent_buckets(world)).clone();
+        let bucket = sim.pick(&permanent_buckets(world)).clone();
         let key = (self.active_key)(&bucket);
         Some((bucket, key))
     }
 
     /// The boundary to remove, if the next request is a merge. The last one is preferred, because clients use the highest keys.
     fn boundary(&self, map: &ShardMap) -> Option<ObjectKey> {
-        let (dice, shards) = (&self.session.world.dice, map.shards());
+        let (sim, shards) = (&self.session.world.sim, map.shards());
         let (last, others) = shards.get(1..)?.split_last()?;
-        if shards.len() < SHARDS_MAX && dice.percent(55) {
+        if shards.len() < SHARDS_MAX && sim.percent(55) {
             return None;
         }
-        let shard = if others.is_empty() || dice.percent(60) {
+        let shard = if others.is_empty() || sim.percent(60) {
             last
         } else {
-            dice.pick(others)
+            sim.pick(others)
         };
         ObjectKey::parse(String::from_utf8_lossy(&shard.start)).ok()
     }

@@ -14,8 +14,8 @@ use trellis_spec::usage::Usage;
 
 use super::count_finished;
 use crate::simulation::World;
-use crate::simulation::clients::fleeting::bucket_name;
-use crate::simulation::cluster::Told;
+use crate::simulation::clients::transient::bucket_name;
+use crate::simulation::cluster::Response;
 use crate::simulation::inspection::location::departed_row;
 
 /// Enough for several moves, and for anti-entropy repair to bring the last fence to every replica.
@@ -34,17 +34,21 @@ struct Snapshot {
 /// In a run with shards, waits until all checks pass, and then stops the balancers. Later checks require a definite outcome of
 /// every conditional write, with which a mover could conflict.
 pub(crate) async fn verify(world: &World) {
-    if world.shape.sharding.is_none() {
+    if world.params.sharding.is_none() {
         return;
     }
-    let deadline = world.dice.now() + DEADLINE;
+    let deadline = world.sim.now() + DEADLINE;
     loop {
         match Box::pin(check(world)).await {
-            Ok(()) => break world.tally.count("shards: all moves finished, and the usage was exact"),
-            Err(problem) if world.dice.now() > deadline => {
-                break world.journal.complain(format!("without faults, {problem}"));
+            Ok(()) => {
+                break world
+                    .counters
+                    .count("shards: all moves finished, and the usage was exact");
             }
-            Err(_) => world.dice.wait(POLL_INTERVAL).await,
+            Err(problem) if world.sim.now() > deadline => {
+                break world.journal.fail(format!("without faults, {problem}"));
+            }
+            Err(_) => world.sim.sleep(POLL_INTERVAL).await,
         }
     }
     world.cluster.balancers().stop();
@@ -68,17 +72,19 @@ async fn check(world: &World) -> Result<(), String> {
 }
 
 async fn check_bucket(world: &World, at: usize, name: &str) -> Result<(), String> {
-    let response = world.cluster.ask(at, None, |store| snapshot(store, bucket_name(name)));
+    let response = world.cluster.send(at, None, |store| snapshot(store, bucket_name(name)));
     let Snapshot {
         bucket,
         map,
         listed,
         usage,
     } = match response.await {
-        Told::Answer(Ok(snapshot)) => snapshot,
-        Told::Answer(Err(StoreError::NoSuchBucket)) => return Ok(()),
-        Told::Answer(Err(error)) => return Err(format!("node {at} cannot list {name}: {error}")),
-        Told::NotSent | Told::Crashed | Told::HungUp => return Err(format!("node {at} does not respond")),
+        Response::Received(Ok(snapshot)) => snapshot,
+        Response::Received(Err(StoreError::NoSuchBucket)) => return Ok(()),
+        Response::Received(Err(error)) => return Err(format!("node {at} cannot list {name}: {error}")),
+        Response::NotSent | Response::Crashed | Response::Abandoned => {
+            return Err(format!("node {at} does not respond"));
+        }
     };
     count_finished(world, &bucket, &map);
     if map.moving().is_some() {

@@ -11,8 +11,8 @@ use super::{Requester, Workload};
 use crate::history::Condition;
 use crate::history::versions::Attributes;
 use crate::simulation::World;
-use crate::simulation::clients::fleeting::Named;
-use crate::simulation::clients::session::{Manners, Size, Spot};
+use crate::simulation::clients::session::{ObjectPath, Size, WaitMode};
+use crate::simulation::clients::transient::BucketLookup;
 use crate::simulation::reads::consistency;
 
 /// The length of a day in lifecycle rules.
@@ -42,21 +42,21 @@ impl Buckets {
 }
 
 /// The keys of one epoch. The last one is subject to the lifecycle rule.
-pub(super) fn keys(world: &World, bucket: &BucketInfo, epoch: u128) -> Vec<Spot> {
-    let kept = (0..world.shape.keys).map(|number| format!("{epoch:02}/{number}"));
-    let spot = |key| Spot {
+pub(super) fn keys(world: &World, bucket: &BucketInfo, epoch: u128) -> Vec<ObjectPath> {
+    let kept = (0..world.params.keys).map(|number| format!("{epoch:02}/{number}"));
+    let path = |key| ObjectPath {
         bucket: bucket.clone(),
         key,
     };
-    kept.chain([format!("{EXPIRING}{epoch:02}")]).map(spot).collect()
+    kept.chain([format!("{EXPIRING}{epoch:02}")]).map(path).collect()
 }
 
 pub(super) async fn create(workload: &Workload) -> Buckets {
-    let operator = Requester::new(OPERATOR, workload, Manners::Patient);
+    let operator = Requester::new(OPERATOR, workload, WaitMode::Forever);
     let plain = create_with_objects(&operator, "plain").await;
     let locked = create_with_objects(&operator, "locked").await;
     // Under faults, this can take most of a run.
-    if workload.world.dice.percent(80) {
+    if workload.world.sim.percent(80) {
         enable_object_lock(&operator, &locked, SETUP_DEADLINE).await;
     }
     Buckets { plain, locked }
@@ -67,7 +67,7 @@ async fn create_with_objects(operator: &Requester, name: &str) -> BucketInfo {
     let mut found = None;
     for _ in 0..CREATE_TRIES {
         session.create_bucket(0, name).await;
-        if let Some(Named::Bucket(bucket)) = session.find_bucket(0, name).await {
+        if let Some(BucketLookup::Bucket(bucket)) = session.find_bucket(0, name).await {
             found = Some(bucket);
             break;
         }
@@ -81,43 +81,43 @@ async fn create_with_objects(operator: &Requester, name: &str) -> BucketInfo {
          </Rule></LifecycleConfiguration>"
     );
     set(operator, &bucket, Setting::Lifecycle, Some(rule), SETUP_DEADLINE).await;
-    if let Some(reads) = world.shape.local_reads {
+    if let Some(reads) = world.params.local_reads {
         let change = consistency(reads.max_stale_s, 0).change(&Settings::default());
         session.change_settings(&bucket, change, SETUP_DEADLINE).await;
     }
 
-    let epochs = 0..=world.shape.safety.as_millis() / world.shape.epoch.as_millis();
-    let spots = epochs.flat_map(|epoch| keys(world, &bucket, epoch));
-    let spots: Vec<Spot> = spots.filter(|_| world.dice.percent(60)).collect();
-    let put = async |spot| {
-        let size = *world.dice.pick(&[Size::Small, Size::Large, Size::Large]);
-        match world.dice.percent(20) {
-            true => operator.upload(0, spot, Condition::Always).await,
+    let epochs = 0..=world.params.fault_time.as_millis() / world.params.epoch.as_millis();
+    let paths = epochs.flat_map(|epoch| keys(world, &bucket, epoch));
+    let paths: Vec<ObjectPath> = paths.filter(|_| world.sim.percent(60)).collect();
+    let put = async |path| {
+        let size = *world.sim.pick(&[Size::Small, Size::Large, Size::Large]);
+        match world.sim.percent(20) {
+            true => operator.upload(0, path, Condition::Always).await,
             false => {
                 operator
-                    .put(0, spot, size, Attributes::default(), Condition::Always)
+                    .put(0, path, size, Attributes::default(), Condition::Always)
                     .await
             }
         }
     };
-    join_all(spots.iter().map(put)).await;
+    join_all(paths.iter().map(put)).await;
     bucket
 }
 
 /// Changes the versioning state of both buckets until the faults end.
 pub(super) async fn change_versioning(workload: &Workload, buckets: &Buckets, until: Duration) {
-    let (operator, world) = (Requester::new(OPERATOR, workload, Manners::Patient), &workload.world);
+    let (operator, world) = (Requester::new(OPERATOR, workload, WaitMode::Forever), &workload.world);
     let lock = async {
         if !workload.log.has_object_lock(&buckets.locked) {
             enable_object_lock(&operator, &buckets.locked, until).await;
         }
     };
     let alternate = async {
-        world.dice.pause(world.shape.safety / 4).await;
+        world.sim.sleep_up_to(world.params.fault_time / 4).await;
         let states = [Versioning::Enabled, Versioning::Suspended].into_iter().cycle();
-        for versioning in states.take_while(|_| world.dice.now() < until) {
+        for versioning in states.take_while(|_| world.sim.now() < until) {
             set_versioning(&operator, &buckets.plain, versioning, until).await;
-            world.dice.pause(world.shape.safety / 2).await;
+            world.sim.sleep_up_to(world.params.fault_time / 2).await;
         }
     };
     tokio::join!(lock, alternate);
@@ -153,13 +153,13 @@ async fn set(
 /// Runs the lifecycle worker on every node, and restarts it after each crash.
 pub(super) async fn apply_lifecycle(world: &World, until: Duration) {
     let work = async |at| {
-        while let Some(left) = until.checked_sub(world.dice.now()) {
-            let worker = world.cluster.ask(at, Some(left), |store| async move {
+        while let Some(left) = until.checked_sub(world.sim.now()) {
+            let worker = world.cluster.send(at, Some(left), |store| async move {
                 store.with_lifecycle_day(DAY_MS).carry_out_lifecycles().await;
                 Ok(())
             });
             worker.await;
-            world.dice.wait(RETRY_DELAY).await;
+            world.sim.sleep(RETRY_DELAY).await;
         }
     };
     join_all((0..world.cluster.len()).map(work)).await;

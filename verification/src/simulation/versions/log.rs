@@ -11,11 +11,11 @@ use super::buckets::{DAY, EXPIRING};
 use crate::history::Condition;
 use crate::history::versions::{self, Action, Content, Id, KeyHistory, Operation, Outcome, Source, Span, Violation};
 use crate::simulation::World;
-use crate::simulation::clients::session::Spot;
-use crate::simulation::faults::harm;
-use crate::simulation::records::account::Account;
+use crate::simulation::clients::session::ObjectPath;
+use crate::simulation::faults::inject;
+use crate::simulation::records::reporter::Reporter;
 
-/// The name under which a [`Tally`](crate::simulation::Tally) counts the operations of the versioned workload.
+/// The name under which a [`Counters`](crate::simulation::Tally) counts the operations of the versioned workload.
 pub const OPERATIONS: &str = "operations on versioned keys";
 /// The number of operations that a report shows.
 const SHOWN_MAX: usize = 40;
@@ -30,7 +30,7 @@ pub(super) struct Log {
 
 #[derive(Default)]
 struct State {
-    keys: BTreeMap<String, (Spot, Vec<Operation>)>,
+    keys: BTreeMap<String, (ObjectPath, Vec<Operation>)>,
     /// The state of each bucket that is not being changed, and the time since which it applies.
     versioning: BTreeMap<String, (Versioning, u64)>,
     /// The buckets for which Object Lock has been enabled.
@@ -43,7 +43,7 @@ impl Log {
     pub(super) fn new(world: &World) -> Self {
         Log {
             world: world.clone(),
-            start_ms: (world.cluster.right_us() - world.journal.now() / 1000) / 1000,
+            start_ms: (world.cluster.correct_time_us() - world.journal.now() / 1000) / 1000,
             state: Arc::default(),
         }
     }
@@ -59,13 +59,15 @@ impl Log {
         self.world.cluster.advance_clocks((nanos(offset) / 1000).cast_signed());
         self.world
             .journal
-            .harm(format!("all clocks advance to {offset:?} ahead"));
+            .log_fault(format!("all clocks advance to {offset:?} ahead"));
     }
 
     /// Records that a change of a bucket's versioning state has been acknowledged or, with `None`, has started.
     pub(super) fn set_versioning(&self, bucket: &BucketInfo, versioning: Option<Versioning>) {
         let (name, now) = (bucket.name.to_string(), self.now());
-        self.world.journal.harm(format!("versioning of {name}: {versioning:?}"));
+        self.world
+            .journal
+            .log_fault(format!("versioning of {name}: {versioning:?}"));
         match versioning {
             Some(versioning) => self.state().versioning.insert(name, (versioning, now)),
             None => self.state().versioning.remove(&name),
@@ -86,23 +88,23 @@ impl Log {
         self.state().object_lock.contains(bucket.name.as_str())
     }
 
-    pub(super) fn record(&self, spot: &Spot, span: Span, action: Action, outcome: Outcome) {
-        self.world.tally.count(OPERATIONS);
-        self.world.tally.count(event(&action, &outcome));
-        let (name, mut state) = (format!("{}/{}", spot.bucket.name, spot.key), self.state());
-        let (_, operations) = state.keys.entry(name).or_insert_with(|| (spot.clone(), Vec::new()));
+    pub(super) fn record(&self, path: &ObjectPath, span: Span, action: Action, outcome: Outcome) {
+        self.world.counters.count(OPERATIONS);
+        self.world.counters.count(event(&action, &outcome));
+        let (name, mut state) = (format!("{}/{}", path.bucket.name, path.key), self.state());
+        let (_, operations) = state.keys.entry(name).or_insert_with(|| (path.clone(), Vec::new()));
         operations.push(Operation { span, action, outcome });
     }
 
     /// The keys that have a history.
-    pub(super) fn spots(&self) -> Vec<Spot> {
-        self.state().keys.values().map(|(spot, _)| spot.clone()).collect()
+    pub(super) fn paths(&self) -> Vec<ObjectPath> {
+        self.state().keys.values().map(|(path, _)| path.clone()).collect()
     }
 
     /// The versions of a key in its last `limit` responses that named any, latest first.
-    pub(super) fn recent_versions(&self, spot: &Spot, limit: usize) -> Vec<(Id, Option<Content>)> {
+    pub(super) fn recent_versions(&self, path: &ObjectPath, limit: usize) -> Vec<(Id, Option<Content>)> {
         let state = self.state();
-        let key = state.keys.get(&format!("{}/{}", spot.bucket.name, spot.key));
+        let key = state.keys.get(&format!("{}/{}", path.bucket.name, path.key));
         let responses = key.into_iter().flat_map(|(_, operations)| operations).rev();
         let sightings = responses.map(Operation::sightings).filter(|seen| !seen.is_empty());
         let sightings = sightings.take(limit).flatten();
@@ -110,18 +112,18 @@ impl Log {
     }
 
     /// Describes the first violation of each key.
-    pub(super) fn violations(&self, account: &Account<'_>) -> Vec<String> {
+    pub(super) fn violations(&self, reporter: &Reporter<'_>) -> Vec<String> {
         let keys = std::mem::take(&mut self.state().keys);
-        let describe = |(name, (spot, operations)): (String, (Spot, Vec<Operation>))| {
+        let describe = |(name, (path, operations)): (String, (ObjectPath, Vec<Operation>))| {
             let history = KeyHistory {
                 operations,
-                noncurrent_expiry: spot.key.contains(EXPIRING).then_some(nanos(DAY)),
+                noncurrent_expiry: path.key.contains(EXPIRING).then_some(nanos(DAY)),
                 start_ms: self.start_ms,
-                clock_error: nanos(harm::clock_error_max(&self.world.shape)),
+                clock_error: nanos(inject::clock_error_max(&self.world.params)),
             };
             let violation = versions::check(&history).into_iter().next()?;
             let end = Duration::from_nanos(history.operations[violation.operation].span.end);
-            let (operations, faults) = (show(&history.operations, &violation), account.harm_until(end));
+            let (operations, faults) = (show(&history.operations, &violation), reporter.faults_until(end));
             Some(format!(
                 "{:?} on {name}, version {:?}\n{operations}{faults}",
                 violation.rule, violation.version

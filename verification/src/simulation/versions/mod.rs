@@ -13,8 +13,8 @@ use futures_util::future::join_all;
 use trellis_node::testing::simulation::Simulation;
 use trellis_s3api::bucket::BucketInfo;
 
-use super::faults::{harm, relayout};
-use super::records::account::Account;
+use super::faults::{inject, relayout};
+use super::records::reporter::Reporter;
 use super::{Ending, Run, Setup, World, shards};
 use client::Client;
 use log::Log;
@@ -35,44 +35,44 @@ pub(super) async fn scenario(setup: Setup, simulation: Simulation, world: World)
     let world = &workload.world;
     let buckets = buckets::create(&workload).await;
 
-    let (crowd, until) = (simulation.node("clients"), simulation.now() + world.shape.safety);
-    let client = |number| crowd.run(Client::new(number, &workload, &buckets).run(until));
+    let (client_host, until) = (simulation.node("clients"), simulation.now() + world.params.fault_time);
+    let client = |number| client_host.run(Client::new(number, &workload, &buckets).run(until));
     let work = Box::pin(async {
         tokio::join!(
-            join_all((1..=world.shape.clients).map(client)),
-            crowd.run(harm::go_on(world.clone(), until)),
+            join_all((1..=world.params.clients).map(client)),
+            client_host.run(inject::run(world.clone(), until)),
             buckets::change_versioning(&workload, &buckets, until),
             buckets::apply_lifecycle(world, until),
         )
     });
     let started = simulation.now();
     let active_key = |bucket: &BucketInfo| {
-        let epoch = (simulation.now() - started).as_millis() / world.shape.epoch.as_millis();
-        world.dice.pick(&buckets::keys(world, bucket, epoch)).key.clone()
+        let epoch = (simulation.now() - started).as_millis() / world.params.epoch.as_millis();
+        world.sim.pick(&buckets::keys(world, bucket, epoch)).key.clone()
     };
     let (ended, ..) = shards::with_operator(world, until, &active_key, work).await;
     assert!(ended.iter().all(Result::is_ok), "clients do not crash");
-    harm::end(world).await;
+    inject::end(world).await;
     relayout::settle(world).await;
     recovery::verify(&workload, &buckets).await;
 
-    let harms = world.journal.harms();
-    let account = Account {
+    let faults = world.journal.faults();
+    let reporter = Reporter {
         history: &[],
-        harms: &harms,
+        faults: &faults,
     };
-    let mut faults = workload.log.violations(&account);
-    faults.extend(world.journal.complaints().iter().map(ToString::to_string));
+    let mut violations = workload.log.violations(&reporter);
+    violations.extend(world.journal.failures().iter().map(ToString::to_string));
     Run {
         setup,
         ending: Ending::Regular,
         digest: simulation.digest(),
-        shape: format!("{:?}", world.shape),
+        params: format!("{:?}", world.params),
         virtual_time: simulation.now(),
         history: Vec::new(),
-        harms,
         faults,
+        violations,
         kinds: BTreeSet::new(),
-        tally: world.tally.clone(),
+        counters: world.counters.clone(),
     }
 }

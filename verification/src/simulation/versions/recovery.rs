@@ -15,9 +15,9 @@ use super::buckets::{self, Buckets, EXPIRING, OPERATOR};
 use super::requests::id_of;
 use super::{Requester, Workload};
 use crate::history::versions::{Id, Outcome};
-use crate::simulation::checks::wholeness;
-use crate::simulation::clients::session::{Manners, Spot};
-use crate::simulation::cluster::Told;
+use crate::simulation::checks::redundancy;
+use crate::simulation::clients::session::{ObjectPath, WaitMode};
+use crate::simulation::cluster::Response;
 use crate::simulation::inspection::location::{current_map, is_unrouted};
 use crate::simulation::{World, shards};
 use crate::stored;
@@ -40,7 +40,7 @@ struct Verifier<'a> {
 }
 
 pub(super) async fn verify(workload: &Workload, buckets: &Buckets) {
-    let (operator, world) = (Requester::new(OPERATOR, workload, Manners::Patient), &workload.world);
+    let (operator, world) = (Requester::new(OPERATOR, workload, WaitMode::Forever), &workload.world);
     let verifier = Verifier {
         operator,
         world,
@@ -49,11 +49,11 @@ pub(super) async fn verify(workload: &Workload, buckets: &Buckets) {
     let mut offsets = (1..).map(|steps| CLOCK_STEP * steps);
     let mut collect = async || {
         workload.log.advance_clocks(offsets.next().unwrap_or_default());
-        world.dice.wait(COLLECTION_TIME).await;
+        world.sim.sleep(COLLECTION_TIME).await;
     };
     collect().await;
     verifier.read_all().await;
-    wholeness::prove(world).await;
+    redundancy::verify(world).await;
     shards::verify(world).await;
     verifier.compare_listings().await;
     verifier.expire().await;
@@ -71,47 +71,53 @@ pub(super) async fn verify(workload: &Workload, buckets: &Buckets) {
         collect().await;
         match verifier.leftover().await {
             None => return verifier.delete_buckets().await,
-            Some(leftover) if round == RECLAIM_ROUNDS => verifier.complain(&format!("{leftover} after all deletions")),
+            Some(leftover) if round == RECLAIM_ROUNDS => verifier.fail(&format!("{leftover} after all deletions")),
             Some(_) => {}
         }
     }
 }
 
 impl Verifier<'_> {
-    fn complain(&self, what: &str) {
-        self.world.journal.complain(format!("without faults, {what}"));
+    fn fail(&self, what: &str) {
+        self.world.journal.fail(format!("without faults, {what}"));
     }
 
     fn node(&self) -> usize {
-        self.world.dice.below(self.world.cluster.len())
+        self.world.sim.below(self.world.cluster.len())
     }
 
-    fn spots(&self, bucket: &BucketInfo) -> Vec<Spot> {
-        let spots = self.operator.log.spots().into_iter();
-        spots.filter(|spot| spot.bucket.id == bucket.id).collect()
+    fn paths(&self, bucket: &BucketInfo) -> Vec<ObjectPath> {
+        let paths = self.operator.log.paths().into_iter();
+        paths.filter(|path| path.bucket.id == bucket.id).collect()
     }
 
     /// The versions in both buckets, by pages of `limit` entries.
-    async fn versions(&self, limit: usize) -> Vec<(Spot, Id)> {
+    async fn versions(&self, limit: usize) -> Vec<(ObjectPath, Id)> {
         let mut versions = Vec::new();
         for bucket in self.buckets.all() {
-            let spots = self.spots(bucket);
-            let Some(listed) = self.operator.list_versions(self.node(), &spots, "", limit).await else {
-                if !spots.is_empty() {
-                    self.complain(&format!("the versions in {} cannot be listed", bucket.name));
+            let paths = self.paths(bucket);
+            let Some(listed) = self.operator.list_versions(self.node(), &paths, "", limit).await else {
+                if !paths.is_empty() {
+                    self.fail(&format!("the versions in {} cannot be listed", bucket.name));
                 }
                 continue;
             };
             for entry in listed {
                 let (bucket, key) = (bucket.clone(), entry.key.to_string());
-                versions.push((Spot { bucket, key }, id_of(&entry.version)));
+                versions.push((ObjectPath { bucket, key }, id_of(&entry.version)));
             }
         }
         versions
     }
 
     /// Returns the first definite outcome of a request.
-    async fn require(&self, what: &str, spot: &Spot, tries: usize, request: impl AsyncFn(usize) -> Outcome) -> Outcome {
+    async fn require(
+        &self,
+        what: &str,
+        path: &ObjectPath,
+        tries: usize,
+        request: impl AsyncFn(usize) -> Outcome,
+    ) -> Outcome {
         let mut outcome = Outcome::Failed;
         for _ in 0..tries {
             outcome = request(self.node()).await;
@@ -119,57 +125,59 @@ impl Verifier<'_> {
                 return outcome;
             }
         }
-        self.complain(&format!(
+        self.fail(&format!(
             "{what} of {}/{} ended with {outcome:?}",
-            spot.bucket.name, spot.key
+            path.bucket.name, path.key
         ));
         outcome
     }
 
     async fn read_all(&self) {
         let operator = &self.operator;
-        for spot in operator.log.spots() {
-            self.require("GET", &spot, 1, async |at| operator.get(at, &spot, None).await)
+        for path in operator.log.paths() {
+            self.require("GET", &path, 1, async |at| operator.get(at, &path, None).await)
                 .await;
         }
-        for (spot, id) in self.versions(1000).await {
-            let get = async |at| operator.get(at, &spot, Some(id)).await;
-            self.require(&format!("GET of version {id:?}"), &spot, 1, get).await;
+        for (path, id) in self.versions(1000).await {
+            let get = async |at| operator.get(at, &path, Some(id)).await;
+            self.require(&format!("GET of version {id:?}"), &path, 1, get).await;
         }
         for bucket in self.buckets.all() {
-            if !operator.list_objects(self.node(), &self.spots(bucket), "", 5).await {
-                self.complain(&format!("the objects in {} cannot be listed", bucket.name));
+            if !operator.list_objects(self.node(), &self.paths(bucket), "", 5).await {
+                self.fail(&format!("the objects in {} cannot be listed", bucket.name));
             }
         }
     }
 
     /// Pagination neither skips nor repeats a version. All replicas are in sync, so no earlier attempt can still appear.
     async fn compare_listings(&self) {
-        let names = |versions: Vec<(Spot, Id)>| versions.into_iter().map(|(spot, id)| (spot.name(), id));
-        let whole: Vec<_> = names(self.versions(1000).await).collect();
+        let names = |versions: Vec<(ObjectPath, Id)>| versions.into_iter().map(|(path, id)| (path.name(), id));
+        let unpaginated: Vec<_> = names(self.versions(1000).await).collect();
         let paginated: Vec<_> = names(self.versions(2).await).collect();
-        if whole != paginated {
-            self.complain(&format!("pagination changes the listing {whole:?} to {paginated:?}"));
+        if unpaginated != paginated {
+            self.fail(&format!(
+                "pagination changes the listing {unpaginated:?} to {paginated:?}"
+            ));
         }
     }
 
     /// The lifecycle rule removes all noncurrent versions that have no legal hold.
     async fn expire(&self) {
-        let is_expiring = |(spot, _): &(Spot, Id)| spot.key.starts_with(EXPIRING);
+        let is_expiring = |(path, _): &(ObjectPath, Id)| path.key.starts_with(EXPIRING);
         let before = self.versions(1000).await.into_iter().filter(is_expiring).count();
-        buckets::apply_lifecycle(self.world, self.world.dice.now() + COLLECTION_TIME).await;
+        buckets::apply_lifecycle(self.world, self.world.sim.now() + COLLECTION_TIME).await;
         let after: Vec<_> = self.versions(1000).await.into_iter().filter(is_expiring).collect();
         let expired = before.saturating_sub(after.len());
         self.world
-            .tally
+            .counters
             .add("versions: a version expired after the faults", expired);
         for pair in after.windows(2).filter(|pair| pair[0].0.name() == pair[1].0.name()) {
-            let (spot, id) = &pair[1];
-            let found = self.operator.get(self.node(), spot, Some(*id)).await;
+            let (path, id) = &pair[1];
+            let found = self.operator.get(self.node(), path, Some(*id)).await;
             if !matches!(&found, Outcome::Found(.., Some(attributes)) if attributes.lock.legal_hold) {
-                self.complain(&format!(
+                self.fail(&format!(
                     "a noncurrent version of {} did not expire: {found:?}",
-                    spot.key
+                    path.key
                 ));
             }
         }
@@ -178,15 +186,15 @@ impl Verifier<'_> {
     /// Deletes this percentage of the versions. All retention periods have expired.
     async fn delete(&self, percent: u32) {
         let operator = &self.operator;
-        for (spot, id) in self.versions(1000).await {
-            if !self.world.dice.percent(percent) {
+        for (path, id) in self.versions(1000).await {
+            if !self.world.sim.percent(percent) {
                 continue;
             }
-            let delete = async |at| operator.delete(at, &spot, id, Bypass::None).await;
-            if self.require("DELETE", &spot, TRIES, &delete).await == Outcome::Locked {
-                let release = async |at| operator.change_lock(at, &spot, id, LockChange::LegalHold(false)).await;
-                self.require("the removal of a legal hold", &spot, TRIES, release).await;
-                self.require("DELETE", &spot, TRIES, &delete).await;
+            let delete = async |at| operator.delete(at, &path, id, Bypass::None).await;
+            if self.require("DELETE", &path, TRIES, &delete).await == Outcome::Locked {
+                let release = async |at| operator.change_lock(at, &path, id, LockChange::LegalHold(false)).await;
+                self.require("the removal of a legal hold", &path, TRIES, release).await;
+                self.require("DELETE", &path, TRIES, &delete).await;
             }
         }
     }
@@ -216,8 +224,8 @@ impl Verifier<'_> {
             }
         }
         let buckets = self.buckets.all().map(BucketInfo::clone);
-        let usage = cluster.ask(0, None, |store| async move { Ok(store.usage(&buckets).await) });
-        let Told::Answer(Ok(usage)) = usage.await else {
+        let usage = cluster.send(0, None, |store| async move { Ok(store.usage(&buckets).await) });
+        let Response::Received(Ok(usage)) = usage.await else {
             return Some("the usage is unavailable".to_owned());
         };
         let unused = usage.values().filter(|usage| (usage.objects, usage.bytes) == (0, 0));
@@ -225,15 +233,17 @@ impl Verifier<'_> {
     }
 
     async fn delete_buckets(&self) {
-        self.world.tally.count("versions: all rows and blocks were reclaimed");
+        self.world
+            .counters
+            .count("versions: all rows and blocks were reclaimed");
         for bucket in self.buckets.all() {
             let (session, deleted) = (&self.operator.session, bucket.clone());
             let origin = session.origin(None);
-            let told = session.ask(self.node(), |store| async move {
+            let response = session.send(self.node(), |store| async move {
                 store.delete_bucket(&origin, &deleted).await
             });
-            if let Told::Answer(Err(error)) = told.await {
-                self.complain(&format!("deleting the empty bucket {} failed: {error}", bucket.name));
+            if let Response::Received(Err(error)) = response.await {
+                self.fail(&format!("deleting the empty bucket {} failed: {error}", bucket.name));
             }
         }
     }

@@ -23,8 +23,8 @@ use crate::history::Condition;
 use crate::history::reads::STALENESS_RESOLUTION_NS;
 use crate::history::versions::{Action, Attributes, Content, Id, Outcome, Source, Span, Window};
 use crate::k2v::nanos;
-use crate::simulation::clients::session::{Manners, Session, Size, Spot, download, key, write_condition};
-use crate::simulation::cluster::Told;
+use crate::simulation::clients::session::{ObjectPath, Session, Size, WaitMode, download, key, write_condition};
+use crate::simulation::cluster::Response;
 
 /// How often an unconditional completion of a multipart upload is sent.
 const COMPLETE_TRIES: usize = 3;
@@ -44,26 +44,26 @@ struct Request {
 }
 
 impl Requester {
-    pub(super) fn new(number: u32, workload: &Workload, manners: Manners) -> Self {
+    pub(super) fn new(number: u32, workload: &Workload, wait_mode: WaitMode) -> Self {
         Requester {
-            session: Session::new(number, &workload.world, manners),
+            session: Session::new(number, &workload.world, wait_mode),
             log: workload.log.clone(),
         }
     }
 
     /// Looks up the bucket first, as the S3 server does. An error is translated to its outcome.
-    async fn send<T, F>(&self, at: usize, spot: &Spot, work: impl FnOnce(Request) -> F) -> Result<T, Outcome>
+    async fn send<T, F>(&self, at: usize, path: &ObjectPath, work: impl FnOnce(Request) -> F) -> Result<T, Outcome>
     where
         T: Send + 'static,
         F: Future<Output = Result<T, StoreError>> + Send + 'static,
     {
-        let (name, origin) = (spot.bucket.name.clone(), self.session.origin(None));
-        let told = self.session.ask(at, |store| {
+        let (name, origin) = (path.bucket.name.clone(), self.session.origin(None));
+        let response = self.session.send(at, |store| {
             let work = work(Request {
                 store: store.clone(),
                 origin,
-                bucket: spot.bucket.clone(),
-                key: key(spot),
+                bucket: path.bucket.clone(),
+                key: key(path),
             });
             async move {
                 match store.bucket(&name).await {
@@ -72,11 +72,11 @@ impl Requester {
                 }
             }
         });
-        match told.await {
-            Told::Answer(Ok(Some(response))) => Ok(response),
-            Told::Answer(Ok(None)) | Told::NotSent => Err(Outcome::Failed),
-            Told::Answer(Err(error)) => Err(self.outcome_of(&error)),
-            Told::Crashed | Told::HungUp => Err(Outcome::Unknown("no response".to_owned())),
+        match response.await {
+            Response::Received(Ok(Some(response))) => Ok(response),
+            Response::Received(Ok(None)) | Response::NotSent => Err(Outcome::Failed),
+            Response::Received(Err(error)) => Err(self.outcome_of(&error)),
+            Response::Crashed | Response::Abandoned => Err(Outcome::Unknown("no response".to_owned())),
         }
     }
 
@@ -92,29 +92,27 @@ impl Requester {
             StoreError::PreconditionFailed => Outcome::Refused,
             StoreError::ObjectLocked => Outcome::Locked,
             StoreError::InvalidRequest(_) => Outcome::Failed,
-            _ if world.shape.is_fault_free() && matches!(error, StoreError::Unavailable(_)) => {
-                world
-                    .journal
-                    .complain(format!("a request failed without a fault: {error}"));
+            _ if world.params.is_fault_free() && matches!(error, StoreError::Unavailable(_)) => {
+                world.journal.fail(format!("a request failed without a fault: {error}"));
                 Outcome::Unknown(error.to_string())
             }
             _ => {
-                self.session.note(error);
+                self.session.count_error(error);
                 Outcome::Unknown(format!("{error:?}"))
             }
         }
     }
 
-    fn record(&self, spot: &Spot, start: u64, action: Action, result: Result<Outcome, Outcome>) -> Outcome {
+    fn record(&self, path: &ObjectPath, start: u64, action: Action, result: Result<Outcome, Outcome>) -> Outcome {
         let (Ok(outcome) | Err(outcome)) = result;
         let end = self.log.now();
-        self.log.record(spot, Span { start, end }, action, outcome.clone());
+        self.log.record(path, Span { start, end }, action, outcome.clone());
         outcome
     }
 
     fn record_write(
         &self,
-        spot: &Spot,
+        path: &ObjectPath,
         start: u64,
         source: Source,
         condition: Condition,
@@ -126,14 +124,14 @@ impl Requester {
             (Err(Outcome::Missing), Source::Restore(_)) if !condition.is_always() => Err(Outcome::Failed),
             (result, _) => result,
         };
-        let versioning = self.log.versioning_since(&spot.bucket, start);
-        self.record(spot, start, Action::Write(source, condition, versioning), result)
+        let versioning = self.log.versioning_since(&path.bucket, start);
+        self.record(path, start, Action::Write(source, condition, versioning), result)
     }
 
     pub(super) async fn put(
         &self,
         at: usize,
-        spot: &Spot,
+        path: &ObjectPath,
         size: Size,
         attributes: Attributes,
         condition: Condition,
@@ -145,31 +143,31 @@ impl Requester {
         };
         attributes.lock.put(&mut put.metadata);
         put.metadata.change(&tagging(attributes.tags.clone()));
-        let result = self.send(at, spot, |r| async move {
+        let result = self.send(at, path, |r| async move {
             let body = Body::from_bytes(body);
             r.store.put_object(&r.origin, &r.bucket, &r.key, put, body).await
         });
         let result = result.await.map(written);
-        self.record_write(spot, start, Source::Upload(etag, attributes), condition, result)
+        self.record_write(path, start, Source::Upload(etag, attributes), condition, result)
     }
 
     /// Writes an object as a multipart upload. All tries to complete it are one operation.
-    pub(super) async fn upload(&self, mut at: usize, spot: &Spot, condition: Condition) -> Outcome {
-        let Some((upload, parts, etag)) = self.session.upload_parts(at, spot).await else {
+    pub(super) async fn upload(&self, mut at: usize, path: &ObjectPath, condition: Condition) -> Outcome {
+        let Some((upload, parts, etag)) = self.session.upload_parts(at, path).await else {
             return Outcome::Failed;
         };
         let (world, start) = (&self.session.world, self.log.now());
         let mut result = Err(Outcome::Failed);
         for number in 0..if condition.is_always() { COMPLETE_TRIES } else { 1 } {
-            let (upload, wanted) = (upload.clone(), write_condition(&condition));
+            let (upload, precondition) = (upload.clone(), write_condition(&condition));
             let completion = Completion {
                 parts: parts.clone(),
                 ..Completion::default()
             };
-            let sent = self.send(at, spot, |r| async move {
-                let completed = r
-                    .store
-                    .complete_upload(&r.origin, &r.bucket, &r.key, &upload, completion, wanted);
+            let sent = self.send(at, path, |r| async move {
+                let completed =
+                    r.store
+                        .complete_upload(&r.origin, &r.bucket, &r.key, &upload, completion, precondition);
                 completed.await
             });
             let sent = sent.await.map(written);
@@ -179,13 +177,13 @@ impl Requester {
             if !matches!(result, Err(Outcome::Unknown(_))) {
                 break;
             }
-            at = world.dice.below(world.cluster.len());
+            at = world.sim.below(world.cluster.len());
         }
         if result.is_ok() {
-            world.tally.count("versions: a multipart upload was completed");
+            world.counters.count("versions: a multipart upload was completed");
         }
         self.record_write(
-            spot,
+            path,
             start,
             Source::Upload(etag, Attributes::default()),
             condition,
@@ -193,28 +191,28 @@ impl Requester {
         )
     }
 
-    pub(super) async fn create_marker(&self, at: usize, spot: &Spot, condition: Condition) -> Outcome {
+    pub(super) async fn create_marker(&self, at: usize, path: &ObjectPath, condition: Condition) -> Outcome {
         let start = self.log.now();
         let delete = DeleteObject {
             condition: write_condition(&condition),
             ..DeleteObject::default()
         };
-        let result = self.send(at, spot, |r| async move {
+        let result = self.send(at, path, |r| async move {
             r.store.delete(&r.origin, &r.bucket, &r.key, delete).await
         });
         let result = result.await.map(|deletion| match deletion.version {
             Some(id) => Outcome::Written(id_of(&id), Content::Marker),
             None => Outcome::Done,
         });
-        self.record_write(spot, start, Source::Marker, condition, result)
+        self.record_write(path, start, Source::Marker, condition, result)
     }
 
-    pub(super) async fn restore(&self, at: usize, spot: &Spot, source: Id, condition: Condition) -> Outcome {
-        let (start, wanted) = (self.log.now(), write_condition(&condition));
-        let result = self.send(at, spot, |r| async move {
+    pub(super) async fn restore(&self, at: usize, path: &ObjectPath, source: Id, condition: Condition) -> Outcome {
+        let (start, precondition) = (self.log.now(), write_condition(&condition));
+        let result = self.send(at, path, |r| async move {
             let (key, version) = (&r.key, &version_id(source));
             r.store
-                .restore_version(&r.origin, &r.bucket, ObjectVersion { key, version }, wanted)
+                .restore_version(&r.origin, &r.bucket, ObjectVersion { key, version }, precondition)
                 .await
         });
         // Without versioning, a restore writes nothing.
@@ -222,46 +220,46 @@ impl Requester {
             Some(_) => written(info),
             None => Outcome::Failed,
         });
-        self.record_write(spot, start, Source::Restore(source), condition, result)
+        self.record_write(path, start, Source::Restore(source), condition, result)
     }
 
     /// Reads a version, and verifies its bytes.
-    pub(super) async fn get(&self, at: usize, spot: &Spot, id: Option<Id>) -> Outcome {
+    pub(super) async fn get(&self, at: usize, path: &ObjectPath, id: Option<Id>) -> Outcome {
         let start = self.log.now();
-        let result = self.send(at, spot, |r| async move {
+        let result = self.send(at, path, |r| async move {
             let key = &r.key;
             match &id.map(version_id) {
                 Some(version) => download(r.store.get_version(&r.bucket, ObjectVersion { key, version }).await?).await,
                 None => download(r.store.get_object(&r.bucket, key).await?).await,
             }
         });
-        let result = result.await.map(|(info, bytes)| self.found(spot, &info, &bytes));
-        self.record(spot, start, Action::Get(id), result)
+        let result = result.await.map(|(info, bytes)| self.found(path, &info, &bytes));
+        self.record(path, start, Action::Get(id), result)
     }
 
     /// Reads the current version in bounded mode, and records a linearizable read that started at its
     /// [horizon](crate::history::reads).
-    pub(super) async fn get_bounded(&self, at: usize, spot: &Spot, max_stale: Duration) -> Outcome {
+    pub(super) async fn get_bounded(&self, at: usize, path: &ObjectPath, max_stale: Duration) -> Outcome {
         let mut start = self.log.now();
-        let response = self.send(at, spot, |r| async move {
+        let response = self.send(at, path, |r| async move {
             let read = r.store.get_object_with(&r.bucket, &r.key, Guarantee::Bounded).await;
             Ok((async { download(read.result?).await }.await, read.staleness))
         });
         let result = response.await.and_then(|(result, staleness)| {
             if let Some(staleness) = staleness {
-                self.session.world.tally.count("versions: a bounded read was local");
+                self.session.world.counters.count("versions: a bounded read was local");
                 start = start.saturating_sub(nanos(staleness.min(max_stale)) + STALENESS_RESOLUTION_NS);
             }
             let (info, bytes) = result.map_err(|error| self.outcome_of(&error))?;
-            Ok(self.found(spot, &info, &bytes))
+            Ok(self.found(path, &info, &bytes))
         });
-        self.record(spot, start, Action::Get(None), result)
+        self.record(path, start, Action::Get(None), result)
     }
 
-    fn found(&self, spot: &Spot, info: &ObjectInfo, bytes: &[u8]) -> Outcome {
+    fn found(&self, path: &ObjectPath, info: &ObjectInfo, bytes: &[u8]) -> Outcome {
         let journal = &self.session.world.journal;
         if journal.body(info.etag.as_str()).is_none_or(|written| written != bytes) {
-            journal.complain_of(spot.key.clone(), format!("the bytes are not those of {}", info.etag));
+            journal.fail_key(path.key.clone(), format!("the bytes are not those of {}", info.etag));
         }
         let attributes = Attributes {
             tags: info.metadata.beside.get(tags::HEADER).cloned(),
@@ -271,48 +269,48 @@ impl Requester {
         Outcome::Found(id, content, Some(attributes))
     }
 
-    pub(super) async fn delete(&self, at: usize, spot: &Spot, id: Id, bypass: Bypass) -> Outcome {
+    pub(super) async fn delete(&self, at: usize, path: &ObjectPath, id: Id, bypass: Bypass) -> Outcome {
         let start = self.log.now();
         let delete = DeleteObject {
             version: Some(version_id(id)),
             bypass,
             ..DeleteObject::default()
         };
-        let result = self.send(at, spot, |r| async move {
+        let result = self.send(at, path, |r| async move {
             r.store.delete(&r.origin, &r.bucket, &r.key, delete).await
         });
         let result = result.await.map(|_| Outcome::Done);
-        self.record(spot, start, Action::Delete(id, bypass), result)
+        self.record(path, start, Action::Delete(id, bypass), result)
     }
 
-    pub(super) async fn set_tags(&self, at: usize, spot: &Spot, id: Id, tags: String) -> Outcome {
+    pub(super) async fn set_tags(&self, at: usize, path: &ObjectPath, id: Id, tags: String) -> Outcome {
         let (start, change) = (self.log.now(), tagging(Some(tags.clone())));
-        let result = self.send(at, spot, |r| async move {
+        let result = self.send(at, path, |r| async move {
             let (key, version) = (&r.key, &version_id(id));
             r.store
                 .change_version_beside(&r.origin, &r.bucket, ObjectVersion { key, version }, change)
                 .await
         });
         let result = result.await.map(|_| Outcome::Done);
-        self.record(spot, start, Action::SetTags(id, tags), result)
+        self.record(path, start, Action::SetTags(id, tags), result)
     }
 
-    pub(super) async fn change_lock(&self, at: usize, spot: &Spot, id: Id, change: LockChange) -> Outcome {
+    pub(super) async fn change_lock(&self, at: usize, path: &ObjectPath, id: Id, change: LockChange) -> Outcome {
         let start = self.log.now();
-        let result = self.send(at, spot, |r| async move {
+        let result = self.send(at, path, |r| async move {
             r.store
                 .change_lock(&r.origin, &r.bucket, &r.key, Some(&version_id(id)), change)
                 .await
         });
         let result = result.await.map(|_| Outcome::Done);
-        self.record(spot, start, Action::ChangeLock(id, change), result)
+        self.record(path, start, Action::ChangeLock(id, change), result)
     }
 
-    /// Lists the objects with a prefix page by page, and records each page for those of `spots` that it covers. Returns whether
+    /// Lists the objects with a prefix page by page, and records each page for those of `paths` that it covers. Returns whether
     /// the listing reached its end.
-    pub(super) async fn list_objects(&self, at: usize, spots: &[Spot], prefix: &str, limit: usize) -> bool {
+    pub(super) async fn list_objects(&self, at: usize, paths: &[ObjectPath], prefix: &str, limit: usize) -> bool {
         let mut after = Some(String::new());
-        while let (Some(from), Some(first)) = (after, spots.first()) {
+        while let (Some(from), Some(first)) = (after, paths.first()) {
             let start = self.log.now();
             let scan = Scan {
                 prefix: prefix.to_owned(),
@@ -326,24 +324,25 @@ impl Requester {
                 return false;
             };
             let is_covered = |key: &String| *key > from && page.resume.as_ref().is_none_or(|last| key <= last);
-            for spot in spots
+            for path in paths
                 .iter()
-                .filter(|spot| spot.key.starts_with(prefix) && is_covered(&spot.key))
+                .filter(|path| path.key.starts_with(prefix) && is_covered(&path.key))
             {
-                let entry = page.entries.iter().find(|entry| entry.key.as_str() == spot.key);
+                let entry = page.entries.iter().find(|entry| entry.key.as_str() == path.key);
                 let etag = entry.map(|entry| entry.etag.as_str().to_owned());
-                self.record(spot, start, Action::ListObjects, Ok(Outcome::Current(etag)));
+                self.record(path, start, Action::ListObjects, Ok(Outcome::Current(etag)));
             }
             after = page.resume;
         }
         true
     }
 
-    /// The same for versions, with each page from the next node. Returns all entries if the listing reached its end.
+    /// Like [`Self::list_objects`] for versions, with each page from the next node. Returns all entries if the listing
+    /// reached its end.
     pub(super) async fn list_versions(
         &self,
         at: usize,
-        spots: &[Spot],
+        paths: &[ObjectPath],
         prefix: &str,
         limit: usize,
     ) -> Option<Vec<ListedVersion>> {
@@ -356,15 +355,15 @@ impl Requester {
                 from: from.clone(),
                 limit,
             };
-            let page = self.send(nodes.next()?, spots.first()?, |r| async move {
+            let page = self.send(nodes.next()?, paths.first()?, |r| async move {
                 r.store.scan_versions(&r.bucket, scan).await
             });
             let page = page.await.ok()?;
-            for spot in spots.iter().filter(|spot| spot.key.starts_with(prefix)) {
-                if let Some(window) = window(&spot.key, &from, page.resume.as_ref()) {
-                    let entries = page.entries.iter().filter(|entry| entry.key.as_str() == spot.key);
+            for path in paths.iter().filter(|path| path.key.starts_with(prefix)) {
+                if let Some(window) = window(&path.key, &from, page.resume.as_ref()) {
+                    let entries = page.entries.iter().filter(|entry| entry.key.as_str() == path.key);
                     let outcome = Outcome::Versions(entries.map(listed).collect());
-                    self.record(spot, start, Action::ListVersions(window), Ok(outcome));
+                    self.record(path, start, Action::ListVersions(window), Ok(outcome));
                 }
             }
             all.extend(page.entries);

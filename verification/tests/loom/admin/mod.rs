@@ -1,4 +1,4 @@
-//! Looks at how redundant everything is, which those who ask share.
+//! Redundancy surveys, which concurrent callers share.
 
 #[path = "../../../../node/admin/src/status/survey.rs"]
 mod survey;
@@ -11,10 +11,10 @@ use crate::cluster::Coordinator;
 use crate::{explore, spawn};
 use survey::{QUICK, Surveys};
 
-/// Finds: a wait that begins after the look at what there is; a second look that begins when the first has just ended; a
-/// wake-up before the result is there.
+/// Detects: subscribing after checking for a result; starting a second survey just after the first has finished; waking
+/// callers before the result is stored.
 #[test]
-fn all_who_ask_at_once_are_told_by_one_look() {
+fn concurrent_callers_share_one_survey() {
     explore(2, || {
         let (surveys, coordinator) = (Arc::new(Surveys::default()), Arc::new(Coordinator::new()));
         let other = {
@@ -23,6 +23,6 @@ fn all_who_ask_at_once_are_told_by_one_look() {
         };
         assert!(block_on(surveys.newest(&coordinator, QUICK)).is_some());
         assert!(other.join().unwrap());
-        assert_eq!(coordinator.looks(), 1);
+        assert_eq!(coordinator.assessments(), 1);
     });
 }

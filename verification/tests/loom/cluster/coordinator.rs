@@ -1,4 +1,4 @@
-//! A coordinator that is asked how redundant everything is.
+//! A stub coordinator that counts redundancy assessments.
 
 use trellis_spec::layout::LayoutVersion;
 
@@ -7,7 +7,7 @@ use crate::sync::{AtomicU64, Ordering};
 
 pub(crate) struct Coordinator {
     pub(crate) env: Env,
-    looks: AtomicU64,
+    assessments: AtomicU64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,16 +19,16 @@ impl Coordinator {
     pub(crate) fn new() -> Self {
         Coordinator {
             env: env(),
-            looks: AtomicU64::new(0),
+            assessments: AtomicU64::new(0),
         }
     }
 
-    /// How often it was asked.
-    pub(crate) fn looks(&self) -> u64 {
-        self.looks.load(Ordering::SeqCst)
+    /// The number of assessments so far.
+    pub(crate) fn assessments(&self) -> u64 {
+        self.assessments.load(Ordering::SeqCst)
     }
 
-    /// It stands for its layouts as well, of which there is one.
+    /// The stub also acts as its own `Layouts`, with a single layout.
     pub(crate) fn layouts(&self) -> &Self {
         self
     }
@@ -43,7 +43,7 @@ impl Coordinator {
 }
 
 pub(crate) fn assess_redundancy(coordinator: &Coordinator) -> std::future::Ready<Redundancy> {
-    coordinator.looks.fetch_add(1, Ordering::SeqCst);
+    coordinator.assessments.fetch_add(1, Ordering::SeqCst);
     std::future::ready(Redundancy {
         layout: coordinator.newest(),
     })

@@ -1,4 +1,4 @@
-//! What is known of layouts: it is seen before it is on disk, and told after.
+//! Knowledge of layouts, which is visible locally before it is durable, but is sent to peers only afterwards.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,12 +11,12 @@ use trellis_spec::trace::Record;
 use super::layouts::Layouts;
 use crate::env::env;
 use crate::storage::{Disk, Engine, Store, open, run};
-use crate::trace::{Recorder, goes_on_with};
+use crate::trace::{Recorder, resumption_record};
 use crate::{explore, spawn};
 
 const HERE: Partition = Partition(0);
 
-/// One of two nodes that hold the only partition, in the second layout too.
+/// One of two nodes that replicate the only partition, in both the first and the second layout.
 fn node() -> Peer {
     let members = [1, 2].map(|number| Member::storage([number; 32], [number; 16], format!("zone-{number}"), 1 << 40));
     let me = members[0].id;
@@ -27,92 +27,94 @@ fn node() -> Peer {
     Peer { me, knowledge }
 }
 
-/// Each of the two says that it has everything.
-fn said(peer: &Peer) -> Vec<Announcement> {
+/// The announcements that both nodes have synced the partition.
+fn announced(peer: &Peer) -> Vec<Announcement> {
     let layout = peer.knowledge.newest().unwrap();
-    let said = |member: &Member| Announcement {
+    let announced = |member: &Member| Announcement {
         node: member.id,
         partition: HERE,
         version: layout.version,
     };
-    layout.members.iter().map(said).collect()
+    layout.members.iter().map(announced).collect()
 }
 
 fn layouts(engine: &Arc<Engine>, peer: &Peer) -> Arc<Layouts> {
     Arc::new(Layouts::open(env(), Arc::new(Store(engine.clone())), peer.clone()).unwrap())
 }
 
-/// Finds: news that are seen before the log has them; news that do not say where in the log they are.
+/// Detects: publishing an update before it is in the log; publishing an update without its log position.
 #[test]
-fn nobody_is_told_of_layouts_what_may_be_lost() {
+fn layout_knowledge_is_durable_before_it_is_reported() {
     let peer = node();
     explore(2, move || {
         let disk = Disk::default();
         let engine = open(&disk);
-        let (layouts, said) = (layouts(&engine, &peer), said(&peer));
-        let writes = run(&engine, Engine::keep_writing);
-        let hears = {
-            let (layouts, said) = (layouts.clone(), said.clone());
-            spawn(move || layouts.hear_synced(&said).unwrap())
+        let (layouts, announced) = (layouts(&engine, &peer), announced(&peer));
+        let writes = run(&engine, Engine::run_writer);
+        let receiver = {
+            let (layouts, announced) = (layouts.clone(), announced.clone());
+            spawn(move || layouts.hear_synced(&announced).unwrap())
         };
         let known = layouts.now();
         block_on(layouts.durable()).unwrap();
-        let left = self::layouts(&open(&disk.after_power_cut()), &peer);
-        for said in said {
+        let recovered = self::layouts(&open(&disk.after_power_cut()), &peer);
+        for announced in announced {
             assert!(
-                left.synced(HERE, said.node) >= known.synced(HERE, said.node),
-                "told before its time"
+                recovered.synced(HERE, announced.node) >= known.synced(HERE, announced.node),
+                "reported before it was durable"
             );
         }
-        hears.join().unwrap();
+        receiver.join().unwrap();
         engine.abandon();
         writes.join().unwrap();
     });
 }
 
-/// Finds: news that are added to what was known before the lock was taken; a signal before they can be seen.
+/// Detects: applying an update to a snapshot from before the lock was acquired; signalling before the update is
+/// visible.
 #[test]
-fn whatever_is_heard_at_once_is_all_known_and_every_waiter_is_told() {
+fn concurrent_announcements_are_all_applied_and_wake_waiters() {
     let peer = node();
     explore(2, move || {
-        let said = said(&peer);
+        let announced = announced(&peer);
         let layouts = layouts(&open(&Disk::default()), &peer);
         let mut changes = layouts.changes();
-        let tellers = [0, 1].map(|number| {
-            let (layouts, said) = (layouts.clone(), said[number]);
-            spawn(move || layouts.hear_synced(&[said]).unwrap())
+        let notifiers = [0, 1].map(|number| {
+            let (layouts, announced) = (layouts.clone(), announced[number]);
+            spawn(move || layouts.hear_synced(&[announced]).unwrap())
         });
-        let is_known = |said: &Announcement| layouts.synced(HERE, said.node) == said.version;
-        while !said.iter().all(is_known) {
+        let is_known = |announced: &Announcement| layouts.synced(HERE, announced.node) == announced.version;
+        while !announced.iter().all(is_known) {
             block_on(changes.changed());
         }
-        tellers.into_iter().for_each(|teller| teller.join().unwrap());
+        notifiers.into_iter().for_each(|notifier| notifier.join().unwrap());
     });
 }
 
-/// Finds: a look at what is known that does not wait for the thread that is changing it, or that comes before the wait.
+/// Detects: reading the knowledge without waiting for a thread that is changing it, or before that wait.
 #[test]
-fn a_trace_goes_on_with_all_that_it_lacks() {
+fn trace_preamble_includes_all_lost_announcements() {
     let peer = node();
     explore(2, move || {
-        let said = said(&peer);
+        let announced = announced(&peer);
         let layouts = layouts(&open(&Disk::default()), &peer);
-        // There is room for what is known at first, and no more.
+        // Only the record of the initial knowledge fits into the buffer.
         let recorder = Recorder::new(peer.me, 0, 0, 100);
         layouts.record_to(&recorder);
-        let hears = {
-            let (layouts, said) = (layouts.clone(), said.clone());
-            spawn(move || layouts.hear_synced(&said).unwrap())
+        let receiver = {
+            let (layouts, announced) = (layouts.clone(), announced.clone());
+            spawn(move || layouts.hear_synced(&announced).unwrap())
         };
-        if let Some(record) = goes_on_with(&recorder) {
+        if let Some(record) = resumption_record(&recorder) {
             let Record::Known(known) = record else {
                 panic!("{record:?}")
             };
             assert!(
-                said.iter()
-                    .all(|said| known.heard.synced(HERE, said.node) == said.version)
+                announced
+                    .iter()
+                    .all(|announced| known.heard.synced(HERE, announced.node) == announced.version)
             );
         }
-        hears.join().unwrap();
+        receiver.join().unwrap();
     });
 }

@@ -1,4 +1,4 @@
-//! What a node knows of its cluster, and whose turn it is to look at something.
+//! Knowledge of layouts, change signals, and the scheduling of background checks.
 
 #[path = "../../../../node/cluster/src/changes.rs"]
 pub(crate) mod changes;
@@ -11,8 +11,8 @@ mod presence;
 
 mod coordinator;
 mod knowledge;
+mod scheduling;
 mod signals;
-mod turns;
 
 pub(crate) use coordinator::{Coordinator, Redundancy, assess_redundancy};
 

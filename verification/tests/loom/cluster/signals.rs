@@ -1,4 +1,4 @@
-//! Those who wait for a change.
+//! Waiting for a change signal.
 
 use futures_util::FutureExt;
 use loom::future::block_on;
@@ -7,13 +7,13 @@ use super::changes::Signal;
 use crate::sync::{Arc, AtomicU64, Ordering};
 use crate::{explore, spawn};
 
-/// Finds: the look at the count before the subscription; the count raised after the wake-up.
+/// Detects: reading the counter before subscribing; incrementing the counter after the wake-up.
 #[test]
 fn no_change_is_missed() {
     explore(3, || {
         let (signal, facts) = (Arc::new(Signal::default()), Arc::new(AtomicU64::new(0)));
         let mut changes = signal.subscribe();
-        let tellers = [1, 2].map(|fact| {
+        let notifiers = [1, 2].map(|fact| {
             let (signal, facts) = (signal.clone(), facts.clone());
             spawn(move || {
                 facts.fetch_or(fact, Ordering::SeqCst);
@@ -23,7 +23,7 @@ fn no_change_is_missed() {
         while facts.load(Ordering::SeqCst) != 3 {
             block_on(changes.changed());
         }
-        tellers.into_iter().for_each(|teller| teller.join().unwrap());
+        notifiers.into_iter().for_each(|notifier| notifier.join().unwrap());
     });
 }
 

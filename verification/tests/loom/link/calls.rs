@@ -1,11 +1,11 @@
-//! Frames on their way to the socket, and calls that wait for their answers.
+//! The send queue, and calls that wait for their replies.
 
 use std::sync::Arc;
 
 use bytes::Buf;
 use loom::future::block_on;
 
-use super::asking::Asking;
+use super::calling::Calling;
 use super::connection::{Connection, Receive};
 use super::frame::{Batch, Frame, HEADER_BYTES, Header};
 use super::limits::Window;
@@ -13,7 +13,7 @@ use super::queue::Queue;
 use super::{Lane, LinkError, Message};
 use crate::{explore, spawn};
 
-/// The frames as the peer reads them.
+/// Decodes a batch, as the peer would.
 fn frames(mut batch: Batch) -> Vec<Frame> {
     let mut frames = Vec::new();
     while batch.has_remaining() {
@@ -26,9 +26,9 @@ fn frames(mut batch: Batch) -> Vec<Frame> {
     frames
 }
 
-/// Finds: an end that wakes nobody, or comes before what is queued.
+/// Detects: finishing without waking the writer; finishing before the queued frames are written.
 #[test]
-fn whatever_is_sent_before_the_end_is_written_once() {
+fn frames_queued_before_finish_are_written_once() {
     explore(3, || {
         let queue = Arc::new(Queue::default());
         let writer = {
@@ -50,33 +50,33 @@ fn whatever_is_sent_before_the_end_is_written_once() {
     });
 }
 
-/// Finds: a wake-up before the frame is there; a request that is sent before its call is in the table; an end that keeps the
-/// calls, or lets new ones in.
+/// Detects: waking the writer before the frame is queued; sending a request before its call is registered; a close that
+/// keeps pending calls, or admits new ones.
 #[test]
-fn every_caller_is_answered_or_told_that_the_connection_was_lost() {
+fn every_call_gets_a_reply_or_a_connection_error() {
     explore(2, || {
         let connection = Connection {
             lane: Lane::Control,
             window: Window,
             queue: Queue::default(),
         };
-        let asking = Arc::new(Asking::new(connection, 8));
+        let calling = Arc::new(Calling::new(connection, 8));
         let callers = [(); 2].map(|()| {
-            let asking = asking.clone();
-            spawn(move || block_on(asking.call(Message::default())))
+            let calling = calling.clone();
+            spawn(move || block_on(calling.call(Message::default())))
         });
-        // The peer answers what it reads first, and goes.
-        for frame in frames(block_on(asking.connection.queue.next()).unwrap()) {
+        // The peer replies to the first batch, and disconnects.
+        for frame in frames(block_on(calling.connection.queue.next()).unwrap()) {
             let Frame::Request { number, message } = frame else {
                 panic!("{frame:?}")
             };
-            asking.receive(Frame::Reply { number, message }).unwrap();
+            calling.receive(Frame::Reply { number, message }).unwrap();
         }
-        asking.connection.queue.close();
-        asking.close();
-        let answers = callers.map(|caller| caller.join().unwrap());
-        assert!(answers.contains(&Ok(Message::default())), "{answers:?}");
-        let is_told = |answer| matches!(answer, Ok(_) | Err(LinkError::Lost | LinkError::NotConnected));
-        assert!(answers.into_iter().all(is_told));
+        calling.connection.queue.close();
+        calling.close();
+        let results = callers.map(|caller| caller.join().unwrap());
+        assert!(results.contains(&Ok(Message::default())), "{results:?}");
+        let is_resolved = |result| matches!(result, Ok(_) | Err(LinkError::Lost | LinkError::NotConnected));
+        assert!(results.into_iter().all(is_resolved));
     });
 }

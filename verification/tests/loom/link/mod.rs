@@ -1,7 +1,7 @@
-//! Calls on a connection, which stands in for the sockets.
+//! Calls on a stub connection without sockets.
 
-#[path = "../../../../node/link/src/asking.rs"]
-mod asking;
+#[path = "../../../../node/link/src/calling.rs"]
+mod calling;
 #[path = "../../../../node/link/src/frame.rs"]
 pub(crate) mod frame;
 #[path = "../../../../node/link/src/queue.rs"]
@@ -12,13 +12,13 @@ mod calls;
 pub(crate) use trellis_node::link::{Lane, LinkError, Message, PeerId};
 
 pub(crate) mod limits {
-    //! There is always room.
+    //! A stub window with unlimited credit.
 
     use super::Message;
 
     pub(crate) struct Credit;
 
-    pub(crate) struct Turn;
+    pub(crate) struct ServingPermit;
 
     pub(crate) struct Window;
 
@@ -30,11 +30,11 @@ pub(crate) mod limits {
 }
 
 pub(crate) mod connection {
-    //! What is left of a connection without its sockets.
+    //! A stub connection that consists of its send queue.
 
     use super::Lane;
     use super::frame::{Frame, Violation};
-    use super::limits::{Turn, Window};
+    use super::limits::{ServingPermit, Window};
     use super::queue::Queue;
 
     pub(crate) trait Receive {
@@ -48,8 +48,8 @@ pub(crate) mod connection {
     }
 
     impl Connection {
-        pub(crate) fn send(&self, frame: Frame, holds: Option<Turn>) {
-            self.queue.push(|waiting| waiting.frames.push_back((frame, holds)));
+        pub(crate) fn send(&self, frame: Frame, permit: Option<ServingPermit>) {
+            self.queue.push(|waiting| waiting.frames.push_back((frame, permit)));
         }
     }
 }

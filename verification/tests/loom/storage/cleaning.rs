@@ -1,4 +1,4 @@
-//! Rows that are changed, removed and read while the cleaner writes them again and lets go of the file that they lay in.
+//! Rows that are changed, removed and read while the cleaner rewrites them and deletes their segment.
 
 use std::sync::Arc;
 
@@ -7,25 +7,25 @@ use bytes::Bytes;
 use super::disk::Disk;
 use super::engine::Engine;
 use super::rows::Change;
-use super::store::{alone, finish, get, open, put, remove, run};
+use super::store::{finish, get, open, put, remove, run, single};
 use crate::explore;
 
-/// Longer than what the index keeps itself.
+/// Too long to be stored inline in the index.
 const VALUE: &[u8] = &[1; 600];
 const ANOTHER: &[u8] = &[2; 600];
 const FIRST_SEGMENT: &str = "/log/00000001.log";
 
-/// A store whose first segment holds the row `kept`, and garbage that is worth cleaning.
-fn wasteful(disk: &Disk) -> Arc<Engine> {
+/// A store whose first segment holds the row `kept`, and enough garbage to be cleaned.
+fn store_with_garbage(disk: &Disk) -> Arc<Engine> {
     let engine = open(disk);
-    waste(&engine);
+    write_garbage(&engine);
     engine
 }
 
-fn waste(engine: &Engine) {
+fn write_garbage(engine: &Engine) {
     for batch in [
         vec![put("kept", VALUE), put("garbage", &[0; 2000])],
-        alone(remove("garbage")),
+        single(remove("garbage")),
     ] {
         engine.apply(batch).unwrap();
         engine.write_step();
@@ -33,15 +33,15 @@ fn waste(engine: &Engine) {
     }
 }
 
-/// After this change of the row `kept` the store says so forever, whatever its threads do meanwhile. They do all of it
-/// without being asked again.
-fn stays(change: (Bytes, Change)) {
+/// Checks that a change of the row `kept` is permanent, whatever the background threads do concurrently. Those threads
+/// must finish cleaning without any further trigger.
+fn assert_change_is_permanent(change: (Bytes, Change)) {
     explore(1, move || {
         let disk = Disk::default();
-        let engine = wasteful(&disk);
-        let works = [Engine::keep_writing, Engine::keep_settling, Engine::keep_cleaning];
+        let engine = store_with_garbage(&disk);
+        let works = [Engine::run_writer, Engine::run_settler, Engine::run_cleaner];
         let threads = works.map(|work| run(&engine, work));
-        engine.apply(alone(change.clone())).unwrap();
+        engine.apply(single(change.clone())).unwrap();
         let value = change.1.clone().into_value();
         assert_eq!(get(&engine, "kept"), value);
         disk.await_removal(FIRST_SEGMENT);
@@ -53,24 +53,25 @@ fn stays(change: (Bytes, Change)) {
     });
 }
 
-/// Finds: copies of rows that nobody looked at again under the lock of the table, or only there, or only in the index.
+/// Detects: copying a row without checking it again under the table's lock, or checking it only in the table, or only
+/// in the index.
 #[test]
-fn a_change_is_not_undone() {
-    stays(put("kept", ANOTHER));
+fn cleaning_does_not_undo_a_write() {
+    assert_change_is_permanent(put("kept", ANOTHER));
 }
 
-/// Finds: what the test before does; a segment that goes before what made its rows superfluous is settled; a settler that
-/// does not wake the cleaner, and a cleaner that looks how far it is only when it goes to sleep.
+/// Detects: the bugs of the previous test; deleting a segment before the changes that superseded its rows are settled;
+/// a settler that does not wake the cleaner; a cleaner that reads the settler's progress only when it goes to sleep.
 #[test]
-fn what_is_removed_does_not_come_back() {
-    stays(remove("kept"));
+fn cleaning_does_not_restore_a_removed_row() {
+    assert_change_is_permanent(remove("kept"));
 }
 
-/// Finds: a reader that does not look again when the segment is gone; a scan that leaves out what has moved.
+/// Detects: a read that does not retry when its segment has been deleted; a scan that omits rows that have moved.
 #[test]
-fn a_row_is_found_while_it_moves() {
+fn row_is_readable_while_the_cleaner_moves_it() {
     explore(3, || {
-        let engine = wasteful(&Disk::default());
+        let engine = store_with_garbage(&Disk::default());
         let cleans = run(&engine, finish);
         for _ in 0..2 {
             assert_eq!(get(&engine, "kept").as_deref(), Some(VALUE));
@@ -80,15 +81,15 @@ fn a_row_is_found_while_it_moves() {
     });
 }
 
-/// Finds: a look at the last segment that is not repeated, or that compares how many there are.
+/// Detects: a check of the last segment that is not retried, or that compares the number of segments.
 #[test]
-fn a_log_that_is_cleaned_is_not_taken_for_one_that_somebody_removed() {
+fn cleaned_log_is_not_mistaken_for_a_deleted_one() {
     explore(3, || {
-        let engine = wasteful(&Disk::default());
-        // What is the last segment at first is not there any more in the end.
+        let engine = store_with_garbage(&Disk::default());
+        // The segment that is initially the last one is eventually deleted.
         let cleans = run(&engine, |engine| {
             finish(engine);
-            waste(engine);
+            write_garbage(engine);
             finish(engine);
         });
         engine.check().unwrap();

@@ -1,4 +1,4 @@
-//! A disk in memory, whose operations come one after the other in every order that the threads may bring them in.
+//! An in-memory disk. Its operations are atomic, and loom explores their interleavings.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::files::{FileHandle, Files, OpenFor};
 use crate::sync::{Condvar, Mutex, MutexGuard};
 
-/// Clones are the same disk.
+/// Clones share the same contents.
 #[derive(Clone, Default)]
 pub(crate) struct Disk(Arc<Shared>);
 
@@ -23,7 +23,7 @@ struct Contents {
     names: BTreeMap<PathBuf, usize>,
     synced_names: BTreeMap<PathBuf, usize>,
     files: Vec<File>,
-    /// Syncs before one fails, if one is to.
+    /// The number of syncs that succeed before an injected failure, if there is one.
     syncs_left: Option<usize>,
 }
 
@@ -39,19 +39,19 @@ struct Handle {
 }
 
 impl Disk {
-    /// The sync after so many more fails.
+    /// Makes one sync fail after `syncs` more have succeeded.
     pub(crate) fn break_after(&self, syncs: usize) {
         self.contents().syncs_left = Some(syncs);
     }
 
-    /// Whether a power cut would leave this in some file.
+    /// Whether some file would contain these bytes after a power cut.
     pub(crate) fn has(&self, what: &[u8]) -> bool {
         let contents = self.contents();
         let mut files = contents.synced_names.values().map(|file| &contents.files[*file].synced);
         files.any(|synced| synced.windows(what.len()).any(|there| there == what))
     }
 
-    /// What a power cut would leave.
+    /// A copy of the disk with only the contents that would survive a power cut.
     pub(crate) fn after_power_cut(&self) -> Disk {
         let contents = self.contents();
         let left = |file: &File| File {
@@ -70,7 +70,7 @@ impl Disk {
         Disk(Arc::new(Shared { contents, removed }))
     }
 
-    pub(crate) fn is_there(&self, path: &str) -> bool {
+    pub(crate) fn exists(&self, path: &str) -> bool {
         self.contents().names.contains_key(Path::new(path))
     }
 
@@ -92,7 +92,7 @@ impl Contents {
         match self.syncs_left.as_mut() {
             Some(0) => {
                 self.syncs_left = None;
-                return Err(io::Error::other("the disk broke"));
+                return Err(io::Error::other("injected disk failure"));
             }
             Some(left) => *left -= 1,
             None => {}
@@ -103,7 +103,7 @@ impl Contents {
 }
 
 impl Files for Disk {
-    fn create_folder(&self, _: &Path) -> io::Result<()> {
+    fn create_dir(&self, _: &Path) -> io::Result<()> {
         Ok(())
     }
 
@@ -145,7 +145,7 @@ impl Files for Disk {
         removed.map(drop).ok_or(io::ErrorKind::NotFound.into())
     }
 
-    fn sync_folder(&self, _: &Path) -> io::Result<()> {
+    fn sync_dir(&self, _: &Path) -> io::Result<()> {
         let mut contents = self.contents();
         contents.sync(|contents| contents.synced_names.clone_from(&contents.names))
     }
@@ -180,7 +180,7 @@ impl FileHandle for Handle {
         Ok(())
     }
 
-    /// Room is there when it is needed.
+    /// Does nothing, because the disk is never full.
     fn reserve(&self, _: u64) -> io::Result<()> {
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Those who wait for the disk.
+//! Waiting for a log position to become durable.
 
 use loom::future::block_on;
 
@@ -7,9 +7,9 @@ use super::rows::{Position, RowsError};
 use crate::sync::{Arc, AtomicU64, Ordering};
 use crate::{explore, spawn};
 
-/// Finds: the look at what is durable before the subscription; an answer without the look.
+/// Detects: checking the durable position before subscribing; returning without checking it.
 #[test]
-fn who_waits_for_the_disk_is_told_when_it_is_there_and_not_before() {
+fn durability_waiter_returns_only_when_its_position_is_durable() {
     explore(3, || {
         let progress = Arc::new(Progress::new(Position::default()));
         let disk = Arc::new(AtomicU64::new(0));
@@ -17,7 +17,10 @@ fn who_waits_for_the_disk_is_told_when_it_is_there_and_not_before() {
             let (progress, disk) = (progress.clone(), disk.clone());
             spawn(move || {
                 block_on(progress.wait(Position(position))).unwrap();
-                assert!(disk.load(Ordering::SeqCst) >= position, "told before its time");
+                assert!(
+                    disk.load(Ordering::SeqCst) >= position,
+                    "reported before it was durable"
+                );
             })
         });
         for position in [1, 2] {
@@ -28,9 +31,9 @@ fn who_waits_for_the_disk_is_told_when_it_is_there_and_not_before() {
     });
 }
 
-/// Finds: a close that wakes nobody.
+/// Detects: a close that does not wake the waiters.
 #[test]
-fn who_waits_for_a_disk_that_fails_is_told_so() {
+fn durability_waiter_gets_error_when_disk_fails() {
     explore(3, || {
         let progress = Arc::new(Progress::new(Position::default()));
         let waiting = {
@@ -40,6 +43,9 @@ fn who_waits_for_a_disk_that_fails_is_told_so() {
         progress.durable(Position(1));
         progress.closed("it failed".into());
         assert!(matches!(waiting.join().unwrap(), Err(RowsError::Closed(_))));
-        assert!(block_on(progress.wait(Position(1))).is_ok(), "what is there is there");
+        assert!(
+            block_on(progress.wait(Position(1))).is_ok(),
+            "a durable position stays durable"
+        );
     });
 }

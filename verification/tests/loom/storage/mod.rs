@@ -1,18 +1,18 @@
-//! The node's row store, all of it, over a disk in memory; and syncs of folders.
+//! The node's complete row store on an in-memory disk, and directory syncs.
 
+#[path = "../../../../node/storage/src/blocks/dir_syncs.rs"]
+mod dir_syncs;
 #[path = "../../../../node/storage/src/direct.rs"]
 pub(crate) mod direct;
 #[path = "../../../../node/storage/src/dirty.rs"]
 pub(crate) mod dirty;
-#[expect(unused_imports, reason = "the node names what opening it says")]
+#[expect(unused_imports, reason = "only the node uses some of the re-exports")]
 #[path = "../../../../node/storage/src/engine/mod.rs"]
 mod engine;
 #[path = "../../../../node/storage/src/fault.rs"]
 pub(crate) mod fault;
 #[path = "../../../../node/storage/src/files.rs"]
 pub(crate) mod files;
-#[path = "../../../../node/storage/src/blocks/folder_syncs.rs"]
-mod folder_syncs;
 #[path = "../../../../node/storage/src/index/mod.rs"]
 pub(crate) mod index;
 #[path = "../../../../node/storage/src/log/mod.rs"]
@@ -24,19 +24,19 @@ pub(crate) mod rows;
 
 mod cleaning;
 mod commits;
+mod directories;
 mod disk;
 mod durability;
-mod folders;
 mod reads;
 mod store;
 
 pub(crate) use disk::Disk;
 pub(crate) use engine::Engine;
-pub(crate) use rows::{Batch, CORRUPT_VALUE, Change, Position, Room, Rows, RowsError};
+pub(crate) use rows::{Batch, CORRUPT_VALUE, Change, Position, Rows, RowsError, SpaceClass};
 pub(crate) use store::{Store, open, run};
 
-pub(crate) mod folder {
-    //! Why a data folder cannot be opened; in scenes it always can.
+pub(crate) mod data_dir {
+    //! A stub of the error for a data directory that cannot be opened, which never occurs in these tests.
 
     use std::io;
     use std::path::{Path, PathBuf};

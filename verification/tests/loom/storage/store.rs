@@ -1,4 +1,4 @@
-//! The row store of a scene: the node's own, on a disk in memory.
+//! Helpers for running the node's row store on an in-memory disk.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -9,11 +9,11 @@ use loom::thread::JoinHandle;
 use super::disk::Disk;
 use super::engine::{Engine, RowsConfig, Step};
 use super::rows::{Batch, Change, Position, Rows, RowsError, Versioned};
-use crate::env::{Boxed, Still};
+use crate::env::{Boxed, Frozen};
 use crate::spawn;
 
-/// Opens the store on what the disk holds. The log goes on in a new segment once a batch with a long value is in the last
-/// one, and is cleaned when there is more garbage than a few such values.
+/// Opens the store on `disk`. One long value fills a segment, and the log is cleaned once a few such values are
+/// garbage.
 pub(crate) fn open(disk: &Disk) -> Arc<Engine> {
     let config = RowsConfig {
         min_free_bytes: 0,
@@ -23,17 +23,17 @@ pub(crate) fn open(disk: &Disk) -> Arc<Engine> {
         cache_bytes: 0,
     };
     let files = Arc::new(disk.clone());
-    let (engine, _) = Engine::open(files, Path::new("/"), config, Arc::new(Still)).unwrap();
+    let (engine, _) = Engine::open(files, Path::new("/"), config, Arc::new(Frozen)).unwrap();
     Arc::new(engine)
 }
 
-/// A thread that does this to the store.
+/// Runs `work` on the store in a new thread.
 pub(crate) fn run(engine: &Arc<Engine>, work: impl Fn(&Engine) + Send + 'static) -> JoinHandle<()> {
     let engine = engine.clone();
     spawn(move || work(&engine))
 }
 
-/// Does everything that there is to do.
+/// Performs all pending background work.
 pub(crate) fn finish(engine: &Engine) {
     while [engine.write_step(), engine.settle_step(), engine.clean_step()].contains(&Step::Worked) {}
 }
@@ -49,17 +49,17 @@ pub(crate) fn remove(key: &'static str) -> (Bytes, Change) {
     (Bytes::from_static(key.as_bytes()), Change::Remove)
 }
 
-/// One change.
-pub(crate) fn alone(change: (Bytes, Change)) -> Batch {
+/// A batch with one change.
+pub(crate) fn single(change: (Bytes, Change)) -> Batch {
     vec![change]
 }
 
-/// What the store says of a row now, durable or not.
+/// The current value of a row, whether or not it is durable.
 pub(crate) fn get(engine: &Engine, key: &str) -> Option<Bytes> {
     engine.get(key.as_bytes()).unwrap().value
 }
 
-/// A store as the rest of a node sees it.
+/// Adapts an [`Engine`] to the [`Rows`] trait.
 pub(crate) struct Store(pub(crate) Arc<Engine>);
 
 impl Rows for Store {

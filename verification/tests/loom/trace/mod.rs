@@ -1,4 +1,4 @@
-//! The recorder of traces.
+//! The trace recorder.
 
 #[path = "../../../../node/cluster/src/trace/queue.rs"]
 mod queue;
@@ -8,4 +8,4 @@ mod recorder;
 mod records;
 
 pub(crate) use recorder::Recorder;
-pub(crate) use records::goes_on_with;
+pub(crate) use records::resumption_record;

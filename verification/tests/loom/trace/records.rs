@@ -1,49 +1,49 @@
-//! Records of a trace on their way to the thread that writes them.
+//! The buffer between the threads that record and the thread that writes the trace.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use trellis_spec::trace::Record;
 
-use super::queue::{Handed, Queue, WAKE_BYTES};
+use super::queue::{Drained, Queue, WAKE_BYTES};
 use super::recorder::Recorder;
 use crate::{explore, spawn};
 
-/// For as long as it takes; see [`crate::sync::Condvar`].
+/// A timeout that never expires; see [`crate::sync::Condvar`].
 const LONG: Duration = Duration::MAX;
 
-/// What a trace goes on with, if something is missing in what its writer is handed now.
-pub(crate) fn goes_on_with(recorder: &Recorder) -> Option<Record> {
-    let handed = recorder.queue.take();
-    (handed.lost > 0).then(|| {
-        let framed = recorder.going_on(Vec::new(), 0);
+/// Drains the recorder. If records were lost, returns the record with which the trace would resume.
+pub(crate) fn resumption_record(recorder: &Recorder) -> Option<Record> {
+    let drained = recorder.queue.take();
+    (drained.lost > 0).then(|| {
+        let framed = recorder.append_preamble(Vec::new(), 0);
         postcard::from_bytes(&framed[4..]).unwrap()
     })
 }
 
-/// In place of a record that is missing. The others have a byte each.
+/// The placeholder for a lost record. Every other record is one non-zero byte.
 const LOST: u8 = 0;
 
-/// What the thread of `TraceFiles` writes until there is no more. The time that it waits is over at once the first time.
+/// Mimics the thread of `TraceFiles`, and returns all that it writes. Its first wait times out immediately.
 fn written(queue: &Queue) -> Vec<u8> {
-    let (mut written, mut most) = (Vec::new(), Duration::ZERO);
+    let (mut written, mut timeout) = (Vec::new(), Duration::ZERO);
     loop {
-        let Handed { frames, lost, is_last } = queue.take_after(most, Vec::new());
+        let Drained { frames, lost, is_last } = queue.take_after(timeout, Vec::new());
         written.extend(frames);
         written.extend((0..lost).map(|_| LOST));
         if is_last {
             return written;
         }
-        most = LONG;
+        timeout = LONG;
     }
 }
 
-/// Finds: a count of what is missing that comes with later records, or misses some; an end that is looked up after the rest
-/// was taken.
+/// Detects: a count of lost records that is too low, or is delivered with later records; checking for the end after the
+/// buffer was drained.
 #[test]
 fn every_record_is_written_once_and_in_order_or_counted() {
     explore(3, || {
-        // One that is longer than this is the last that finds room.
+        // The record that exceeds this limit is the last to be accepted.
         let queue = Arc::new(Queue::new(1));
         let writer = {
             let queue = queue.clone();
@@ -67,16 +67,16 @@ fn every_record_is_written_once_and_in_order_or_counted() {
         assert_eq!(written.len(), 5, "{written:?}");
         let at = |record| written.iter().position(|found| *found == record);
         for (one, next) in [(1, 2), (3, 4), (2, 5), (4, 5)] {
-            // Where one is missing, a gap stands before the next.
+            // If a record is lost, a gap must precede the next one.
             let is_in_order = at(next).is_none_or(|next| at(one).or(at(LOST)).is_some_and(|before| before < next));
             assert!(is_in_order, "{written:?}");
         }
     });
 }
 
-/// Finds: a last record that is taken before the end is noted; an end that wakes nobody.
+/// Detects: draining the last record before the end is flagged; an end that does not wake the writer.
 #[test]
-fn nothing_follows_the_end() {
+fn no_record_follows_the_last_one() {
     explore(3, || {
         let queue = Arc::new(Queue::new(100));
         let writer = {
@@ -95,10 +95,10 @@ fn nothing_follows_the_end() {
     });
 }
 
-/// Finds: a wake-up that does not come when there is enough; a writer that looks how much there is before it takes the lock
-/// under which it goes to sleep.
+/// Detects: a missing wake-up when the threshold is reached; a writer that checks the buffer's size before acquiring
+/// the lock under which it sleeps.
 #[test]
-fn much_is_written_before_its_time() {
+fn large_backlog_wakes_the_writer_early() {
     static HALF: [u8; WAKE_BYTES / 2] = [0; WAKE_BYTES / 2];
     explore(3, || {
         let queue = Arc::new(Queue::new(usize::MAX));

@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 
 use super::PATH;
 use super::routes::{Route, parameter_description, routes};
-use crate::Refused;
+use crate::AdminError;
 
 /// Values at this depth, such as the schema of a field, are written on one line. This keeps the embedded file small and
 /// its diffs readable.
@@ -28,7 +28,7 @@ pub(super) fn document() -> Value {
         }
     }
     paths[PATH]["get"]["security"] = json!([]);
-    let error = content(schemas.responses.subschema_for::<Refused>());
+    let error = content(schemas.responses.subschema_for::<AdminError>());
     json!({
         "openapi": "3.1.0",
         "info": {

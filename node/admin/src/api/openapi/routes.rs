@@ -16,10 +16,10 @@ use crate::layout::{Applied, Apply, Change, Force, ForceReport, History, LayoutR
 use crate::schemas::{Consistency, Quota, Rate};
 use crate::{
     BucketDocuments, BucketReport, BucketSummary, ConfirmLifecycle, DiscardVersion, Documents, Exposure, ForgetNode,
-    ForgottenNode, ImportCheck, ImportState, ImportedSecret, KeySecret, Me, MergeShards, NewAlias, NewBucket,
-    NewBucketKey, NewImportedKey, NewInvitation, NewKeyEnd, NewKeyName, NewKeyRights, NewNode, NewRight, NewSecret,
-    NewToken, NewVersioning, NodeStatus, ObjectLock, Printed, PurgePage, PurgeRequest, SplitShard, Status, TokenSecret,
-    TokenSummary, VersioningReport,
+    ForgottenNode, ImportCheck, ImportState, ImportedSecret, InvitationResponse, KeySecret, Me, MergeShards, NewAlias,
+    NewBucket, NewBucketKey, NewImportedKey, NewInvitation, NewKeyEnd, NewKeyName, NewKeyRights, NewNode, NewRight,
+    NewSecret, NewToken, NewVersioning, NodeStatus, ObjectLock, PurgePage, PurgeRequest, SplitShard, Status,
+    TokenSecret, TokenSummary, VersioningReport,
 };
 
 type SchemaFn = fn(&mut SchemaGenerator) -> Schema;
@@ -194,7 +194,7 @@ fn cluster() -> Vec<Route> {
             "Confirm the date of a single node after its clock has jumped",
         )
         .body::<ConfirmedDate>(),
-        post::<Printed>("/v1/invitations", "Create an invitation for new nodes").body::<NewInvitation>(),
+        post::<InvitationResponse>("/v1/invitations", "Create an invitation for new nodes").body::<NewInvitation>(),
         get::<LayoutReport>("/v1/layout", "Get the current layout (`trellis layout show --json`)"),
         get::<History>(
             "/v1/layout/history",

@@ -1,6 +1,6 @@
 use proptest::prelude::{prop_assert, prop_assert_eq, proptest};
 use serde_json::{Value, json};
-use trellis_strategies::made;
+use trellis_strategies::from_choices;
 
 use super::*;
 
@@ -82,7 +82,7 @@ fn unreachable_node_is_reported_once_and_degrades_the_cluster() {
 #[test]
 fn full_disk_is_reported_once_for_each_node() {
     let mut status = healthy();
-    status.storage.taking = Taking::Nothing;
+    status.storage.taking = WriteAdmission::Nothing;
     status.disks[0].disks[0].state = DiskState::Full;
     status.disks[1].disks[0].state = DiskState::Full;
     let expected = ["a", "b"].map(|id| format!("disk /data of node {id} is full"));
@@ -104,7 +104,7 @@ fn stalled_disks_make_the_cluster_unavailable_only_without_a_quorum() {
 
 proptest! {
     #[test]
-    fn nothing_that_is_reported_as_wrong_is_healthy(status in made(crate::encodings::status)) {
+    fn nothing_that_is_reported_as_wrong_is_healthy(status in from_choices(crate::encodings::status)) {
         let Assessment { state, problems } = Assessment::of(&status);
         prop_assert_eq!(state == Verdict::Healthy, problems.is_empty());
         let mut quiet = healthy();
@@ -112,6 +112,6 @@ proptest! {
         prop_assert_eq!(Assessment::of(&quiet).problems.len(), quiet.warnings.len());
         quiet.warnings.clear();
         quiet.copies.lacks = status.copies.lacks;
-        prop_assert!(quiet.copies.is_nothing_known_to_be_missing() || Overall::of(&quiet) == Overall::Ailing);
+        prop_assert!(quiet.copies.is_nothing_known_to_be_missing() || LegacyVerdict::of(&quiet) == LegacyVerdict::Ailing);
     }
 }

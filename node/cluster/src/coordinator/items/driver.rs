@@ -9,14 +9,14 @@ use trellis_env::Boxed;
 use trellis_link::{Lane, SINCE_ITEM_CALLS};
 use trellis_spec::causal::{Input, Request, Step};
 use trellis_spec::machine::Machine;
-use trellis_spec::peer::{Answer, Call};
+use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::NodeId;
 
 use super::listeners::Subscription;
 use crate::coordinator::quorum::calls::Calls;
-use crate::coordinator::quorum::trouble::Trouble;
+use crate::coordinator::quorum::replies::ReplyTracker;
 use crate::coordinator::routing::place::Place;
-use crate::coordinator::{Coordinator, Ended, Heard};
+use crate::coordinator::{AttemptResult, Coordinator, RoundReply};
 use crate::replica::Payload;
 use crate::replica::fencing::RequestContext;
 use crate::replica::items::message::{ItemCall, ItemMessage, ItemReply};
@@ -53,7 +53,7 @@ pub(super) trait Exchange:
 /// The result of a call to one replica.
 enum Event {
     /// A watch also returns its subscription.
-    Answer(NodeId, Answer, Option<ItemReply>, Option<Subscription>),
+    Reply(NodeId, CallReply, Option<ItemReply>, Option<Subscription>),
     /// A watch must be sent again. The flag is `false` if the replica may have lost it.
     Fired(NodeId, bool),
 }
@@ -75,10 +75,10 @@ impl Coordinator {
         mut machine: M,
         call_for: impl Fn(M::Request) -> ItemCall + Send,
         timeout: Option<Duration>,
-    ) -> Ended<M::Outcome> {
+    ) -> AttemptResult<M::Outcome> {
         let mut timeout = timeout.map(|timeout| self.env.clock.sleep(timeout));
         let (mut deadline, mut stragglers) = (None, None);
-        let (mut trouble, mut current) = (Trouble::default(), None);
+        let (mut tracker, mut current) = (ReplyTracker::default(), None);
         let mut step = machine.on(Input::Start);
         let outcome = loop {
             let round = match (step, &mut current) {
@@ -87,7 +87,7 @@ impl Coordinator {
                 (Step::Wait, None) => unreachable!("every machine starts with a request"),
                 (Step::Send { round, request }, current) => {
                     let call = Arc::new(call_for(request));
-                    trouble.next_round(round, matches!(*call, ItemCall::Item(_, Request::Write(_))));
+                    tracker.next_round(round, matches!(*call, ItemCall::Item(_, Request::Write(_))));
                     current.insert(self.start_round(&place, round, call))
                 }
             };
@@ -95,16 +95,16 @@ impl Coordinator {
                 (deadline, stragglers) = (None, None);
             } else {
                 deadline.get_or_insert_with(|| self.deadline());
-                stragglers.get_or_insert_with(|| self.patience(&place));
+                stragglers.get_or_insert_with(|| self.straggler_timer(&place));
             }
             let input = tokio::select! {
                 biased;
                 () = expiry(&mut timeout) => Some(Input::Deadline),
-                Some(event) = round.events.next() => self.on_event::<M>(event, round, &mut place, &mut trouble),
+                Some(event) = round.events.next() => self.on_event::<M>(event, round, &mut place, &mut tracker),
                 () = expiry(&mut stragglers) => {
                     stragglers = None;
-                    let is_hopeless = !round.call.is_watch() && trouble.is_hopeless(&place.sets);
-                    Some(if is_hopeless { Input::Deadline } else { Input::Timeout })
+                    let is_quorum_impossible = !round.call.is_watch() && tracker.is_quorum_impossible(&place.sets);
+                    Some(if is_quorum_impossible { Input::Deadline } else { Input::Timeout })
                 }
                 () = expiry(&mut deadline) => Some(Input::Deadline),
             };
@@ -114,18 +114,18 @@ impl Coordinator {
         if let Some(round) = current.as_mut().filter(|_| M::is_item_full(&outcome)) {
             is_rejected_by_all = Box::pin(self.is_rejected_by_all(round, &place)).await;
         }
-        let outstanding = current.filter(|_| trouble.has_proposed()).map(Round::into_answers);
-        let mut ended = self.end(outcome, trouble, &place, outstanding.unwrap_or_default());
-        ended.full |= is_rejected_by_all;
-        ended
+        let outstanding = current.filter(|_| tracker.has_proposed()).map(Round::into_replies);
+        let mut result = self.finish_attempt(outcome, tracker, &place, outstanding.unwrap_or_default());
+        result.full |= is_rejected_by_all;
+        result
     }
 
-    /// Waits briefly for the remaining replicas. Unless all of them reject a write, it can still appear. That includes the
-    /// replicas of an earlier round.
+    /// Waits briefly for the remaining replicas. Unless all of them reject a write, it can still appear. That includes
+    /// the replicas of an earlier round.
     async fn is_rejected_by_all(&self, round: &mut Round, place: &Place) -> bool {
-        let mut remaining = (&mut round.events).take_until(self.patience(place));
-        while let Some(Event::Answer(_, answer, ..)) = remaining.next().await {
-            round.rejections += usize::from(is_rejection(&answer));
+        let mut remaining = (&mut round.events).take_until(self.straggler_timer(place));
+        while let Some(Event::Reply(_, call_reply, ..)) = remaining.next().await {
+            round.rejections += usize::from(is_rejection(&call_reply));
         }
         round.number == 1 && round.rejections == place.sets.members().len()
     }
@@ -146,10 +146,10 @@ impl Coordinator {
         event: Event,
         round: &mut Round,
         place: &mut Place,
-        trouble: &mut Trouble,
+        tracker: &mut ReplyTracker,
     ) -> Option<Input<M::Response>> {
-        let (node, answer, reply, subscription) = match event {
-            Event::Answer(node, answer, reply, subscription) => (node, answer, reply, subscription),
+        let (node, call_reply, reply, subscription) = match event {
+            Event::Reply(node, call_reply, reply, subscription) => (node, call_reply, reply, subscription),
             Event::Fired(node, was_watching) => {
                 // Every replica of an old view may be gone, so that none would report the new one.
                 if let Some(moved) = self.moved(place) {
@@ -160,14 +160,14 @@ impl Coordinator {
                 return (!was_watching).then_some(Input::Disconnected(node));
             }
         };
-        if let Answer::Refused(_) = answer
+        if let CallReply::Refused(_) = call_reply
             && let Some(moved) = self.moved(place)
         {
             *place = moved;
             return Some(Input::View(place.sets.clone()));
         }
-        trouble.note(round.number, node, &answer);
-        round.rejections += usize::from(is_rejection(&answer));
+        tracker.record(round.number, node, &call_reply);
+        round.rejections += usize::from(is_rejection(&call_reply));
         if let (Some(ItemReply::Watching(nonce)), Some(mut subscription)) = (&reply, subscription) {
             subscription.confirm(*nonce);
             (round.events).push(Box::pin(async move { Event::Fired(node, subscription.fired().await) }));
@@ -182,7 +182,7 @@ impl Coordinator {
                 }));
                 Some(Input::Disconnected(node))
             }
-            None => trouble.is_over(&place.sets).then_some(Input::Deadline),
+            None => tracker.should_give_up(&place.sets).then_some(Input::Deadline),
         }
     }
 
@@ -190,8 +190,8 @@ impl Coordinator {
         let (calls, place, call) = (self.calls.clone(), place.clone(), call.clone());
         if !call.is_watch() {
             return Box::pin(async move {
-                let (answer, reply) = calls.call_items(node, &place, &call, None).await;
-                Event::Answer(node, answer, reply, None)
+                let (call_reply, reply) = calls.call_items(node, &place, &call, None).await;
+                Event::Reply(node, call_reply, reply, None)
             });
         }
         let mut subscription = self.listeners.subscribe(node);
@@ -202,8 +202,8 @@ impl Coordinator {
             let id = subscription.id;
             tokio::select! {
                 biased;
-                (answer, reply) = calls.call_items(node, &place, &call, Some(id)) => {
-                    Event::Answer(node, answer, reply, Some(subscription))
+                (call_reply, reply) = calls.call_items(node, &place, &call, Some(id)) => {
+                    Event::Reply(node, call_reply, reply, Some(subscription))
                 }
                 was_watching = subscription.fired() => Event::Fired(node, was_watching),
             }
@@ -212,34 +212,34 @@ impl Coordinator {
 }
 
 impl Round {
-    fn into_answers(self) -> FuturesUnordered<Boxed<'static, Heard>> {
-        let answer = |event: Boxed<'static, Event>| -> Boxed<'static, Heard> {
+    fn into_replies(self) -> FuturesUnordered<Boxed<'static, RoundReply>> {
+        let call_reply = |event: Boxed<'static, Event>| -> Boxed<'static, RoundReply> {
             Box::pin(async move {
                 match event.await {
-                    Event::Answer(node, answer, ..) => (self.number, node, answer),
-                    Event::Fired(node, _) => (self.number, node, Answer::Failed),
+                    Event::Reply(node, call_reply, ..) => (self.number, node, call_reply),
+                    Event::Fired(node, _) => (self.number, node, CallReply::Failed),
                 }
             })
         };
-        self.events.into_iter().map(answer).collect()
+        self.events.into_iter().map(call_reply).collect()
     }
 }
 
 impl Calls {
-    /// Calls one replica until it responds. The reply is `None` unless the answer is [`Answer::Items`].
+    /// Calls one replica until it responds. The item reply is `None` unless the result is [`CallReply::Items`].
     pub(crate) async fn call_items(
         &self,
         node: NodeId,
         place: &Place,
         call: &ItemCall,
         watch: Option<WatchId>,
-    ) -> (Answer, Option<ItemReply>) {
+    ) -> (CallReply, Option<ItemReply>) {
         if node == self.me {
             let at = RequestContext::of(&place.envelope(Call::Items));
             return self.replica.serve_items_here(at, call, watch).await;
         }
-        if !self.speaks(node, SINCE_ITEM_CALLS) {
-            return (Answer::Failed, None);
+        if !self.supports(node, SINCE_ITEM_CALLS) {
+            return (CallReply::Failed, None);
         }
         let mut is_bulk = matches!(call, ItemCall::Summary | ItemCall::Pull(_));
         loop {
@@ -248,24 +248,25 @@ impl Calls {
                 true => Lane::Bulk,
                 false => Lane::Control,
             };
-            let (answer, body) = (self.call(node, lane, place.envelope(Call::Items), Payload::Received(body))).await;
-            if !matches!(answer, Answer::Items { .. }) {
-                return (answer, None);
+            let (call_reply, body) =
+                (self.call(node, lane, place.envelope(Call::Items), Payload::Received(body))).await;
+            if !matches!(call_reply, CallReply::Items { .. }) {
+                return (call_reply, None);
             }
             match decode(&body) {
                 Ok(ItemReply::TooLarge) if !is_bulk => is_bulk = true,
-                Ok(reply) => return (answer, Some(reply)),
+                Ok(reply) => return (call_reply, Some(reply)),
                 Err(error) => {
                     tracing::warn!(%error, "cannot decode a peer's response about items");
-                    return (Answer::Failed, None);
+                    return (CallReply::Failed, None);
                 }
             }
         }
     }
 }
 
-fn is_rejection(answer: &Answer) -> bool {
-    matches!(answer, Answer::Items { is_rejected: true, .. })
+fn is_rejection(call_reply: &CallReply) -> bool {
+    matches!(call_reply, CallReply::Items { is_rejected: true, .. })
 }
 
 /// Waits for a timer, or forever if it is not set.

@@ -52,8 +52,8 @@ impl ItemClient<'_> {
             (self.coordinator).exchange(place, scan, move |()| ItemCall::Index(range.clone(), share), None)
         });
         let (mut merged, mut bound) = (BTreeMap::new(), None);
-        for ended in join_all(scans).await {
-            let mut page = self.outcome(ended).ok_or(ClusterError::Unreached)?;
+        for result in join_all(scans).await {
+            let mut page = self.outcome(result).ok_or(ClusterError::Unreached)?;
             merged.append(&mut page.counts);
             bound = bound.into_iter().chain(page.bound).min();
         }
@@ -94,7 +94,11 @@ impl ItemClient<'_> {
             let check = EmptinessCheck::<NodeRules>::new(ballot, place.sets.clone());
             (self.coordinator).exchange(place, check, move |()| ItemCall::Occupancy(bucket), None)
         });
-        let outcomes: Vec<_> = join_all(checks).await.into_iter().map(|ended| ended.outcome).collect();
+        let outcomes: Vec<_> = join_all(checks)
+            .await
+            .into_iter()
+            .map(|result| result.outcome)
+            .collect();
         if outcomes.contains(&Some(Emptiness::Live)) {
             return Ok(Emptiness::Live);
         }

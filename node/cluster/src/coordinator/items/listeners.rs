@@ -49,8 +49,8 @@ pub(super) struct Subscription {
     sessions: Arc<Mutex<BTreeMap<NodeId, Session>>>,
     node: NodeId,
     pub(super) id: WatchId,
-    /// If the replica is offline, the watch must not be sent. The subscription then fires when the replica is back, so that
-    /// thousands of polls do not each retry.
+    /// If the replica is offline, the watch must not be sent. The subscription then fires when the replica is back, so
+    /// that thousands of polls do not each retry.
     pub(super) is_offline: bool,
     fired: oneshot::Receiver<()>,
 }
@@ -85,7 +85,7 @@ impl Drop for Subscription {
 }
 
 impl Listeners {
-    pub fn new(calls: Calls, request_deadline_ms: u64) -> Self {
+    pub(crate) fn new(calls: Calls, request_deadline_ms: u64) -> Self {
         Listeners {
             calls,
             wait_ms: request_deadline_ms / 2,
@@ -155,7 +155,7 @@ impl Listeners {
         if node == self.calls.me {
             return Some(self.calls.replica.listen(listen).await);
         }
-        if !self.calls.speaks(node, SINCE_ITEM_CALLS) {
+        if !self.calls.supports(node, SINCE_ITEM_CALLS) {
             return None;
         }
         let message = Message {

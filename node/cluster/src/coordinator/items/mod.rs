@@ -21,7 +21,7 @@ use trellis_spec::stamp::Incarnation;
 
 use super::routing::place::Place;
 use super::rows::operations::ClusterError;
-use super::{Coordinator, Ended};
+use super::{AttemptResult, Coordinator};
 use crate::common::item_keys::placement_of;
 use crate::replica::items::message::{ItemCall, ItemReply};
 use driver::Exchange;
@@ -141,9 +141,9 @@ impl<'a> ItemClient<'a> {
     ) -> Result<Outcome<Blob>, ItemError> {
         let operation = Operation::<_, NodeRules>::new(command, place.sets.clone());
         let call_for = |request| ItemCall::Item(key.clone(), request);
-        let ended = self.coordinator.exchange(place, operation, call_for, timeout).await;
-        let is_full = ended.full;
-        match self.outcome(ended) {
+        let result = self.coordinator.exchange(place, operation, call_for, timeout).await;
+        let is_full = result.full;
+        match self.outcome(result) {
             Outcome::Rejected(Rejection::Gated) => Err(ClusterError::Gated.into()),
             Outcome::Rejected(Rejection::ItemFull) => Err(ItemError::ItemFull {
                 is_rejected_by_all: is_full,
@@ -156,9 +156,9 @@ impl<'a> ItemClient<'a> {
         }
     }
 
-    fn outcome<O>(&self, ended: Ended<O>) -> O {
-        (self.has_seen_closed_gate).fetch_or(ended.gate.is_closed(), Ordering::Relaxed);
-        ended.outcome
+    fn outcome<O>(&self, result: AttemptResult<O>) -> O {
+        (self.has_seen_closed_gate).fetch_or(result.gate.is_closed(), Ordering::Relaxed);
+        result.outcome
     }
 
     fn place(&self, key: &[u8]) -> Place {

@@ -53,8 +53,8 @@ impl ItemClient<'_> {
         Ok(page)
     }
 
-    /// Waits until the range has items that outdate the marker, or returns `None` at the timeout. Without a marker, it returns
-    /// the whole range.
+    /// Waits until the range has items that outdate the marker, or returns `None` at the timeout. Without a marker, it
+    /// returns the whole range.
     pub async fn poll_range(
         &self,
         range: &ItemRange,

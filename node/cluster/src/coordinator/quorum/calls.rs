@@ -1,7 +1,7 @@
-//! Calls of one node to others, and to itself.
+//! Calls from this node to any replica, including its own.
 //!
-//! Nodes whose views differ find out here: one that does not know the layout of a request is told, and asked again; one
-//! that is ahead says so, and by the time its refusal arrives at the node that asked, that node has caught up.
+//! Calls also reconcile views. If the peer does not know the layout of a request, this node sends the layout and
+//! retries. If the peer is ahead, it rejects the request, and this node catches up before it returns the rejection.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -11,25 +11,25 @@ use bytes::Bytes;
 use trellis_env::{Boxed, Env};
 use trellis_link::{Lane, LinkError, Message, Network, PeerId, SINCE_CONDITION, SINCE_PARTS_OF_BLOCKS};
 use trellis_spec::layout::{Partition, Refusal, View};
-use trellis_spec::peer::{Answer, Envelope};
+use trellis_spec::peer::{CallReply, Envelope};
 use trellis_spec::quorum::NodeId;
 
 use crate::common::limits::Limits;
 use crate::layouts::Layouts;
-use crate::peers::standing::Standing;
-use crate::replica::{Answered, Payload, Replica};
+use crate::peers::trust::PeerTrust;
+use crate::replica::{Payload, Replica, ReplyWithBody};
 use crate::wire::{decode, encode};
 
-/// See the module. Clones are the same.
+/// Sends requests to nodes. Clones share their state.
 #[derive(Clone)]
 pub struct Calls {
     pub env: Env,
     pub me: NodeId,
     pub replica: Arc<Replica>,
     network: Arc<dyn Network>,
-    /// Nodes that are known, whether or not a layout names them.
-    met: Arc<RwLock<BTreeMap<NodeId, PeerId>>>,
-    resend_pause: Duration,
+    /// The known nodes, whether or not they are in a layout.
+    known_nodes: Arc<RwLock<BTreeMap<NodeId, PeerId>>>,
+    resend_delay: Duration,
     deadline: Duration,
 }
 
@@ -40,8 +40,8 @@ impl Calls {
             me: replica.layouts().now().peer.me,
             replica,
             network,
-            met: Arc::default(),
-            resend_pause: Duration::from_millis(limits.resend_pause_ms),
+            known_nodes: Arc::default(),
+            resend_delay: Duration::from_millis(limits.resend_pause_ms),
             deadline: Duration::from_millis(limits.request_deadline_ms),
         }
     }
@@ -50,22 +50,28 @@ impl Calls {
         self.replica.layouts()
     }
 
-    /// Calls one node until it answers. The caller drops the future when it has waited long enough.
-    pub fn call(&self, node: NodeId, lane: Lane, envelope: Envelope, payload: Payload) -> Boxed<'static, Answered> {
-        let is_refused = self.replica.standing().is_some_and(Standing::is_refused);
+    /// Calls one node, resending until it replies. The caller enforces the timeout by dropping the future.
+    pub fn call(
+        &self,
+        node: NodeId,
+        lane: Lane,
+        envelope: Envelope,
+        payload: Payload,
+    ) -> Boxed<'static, ReplyWithBody> {
+        let is_refused = self.replica.standing().is_some_and(PeerTrust::is_refused);
         if is_refused || self.layouts().now().fenced().is_some() {
-            // Nothing would break through the others alone. But its clients shall go where they are served, and be seen to.
-            return Box::pin(std::future::ready((Answer::Failed, Bytes::new())));
+            // Using only the other replicas would be safe, but a visible failure moves clients to a healthy node.
+            return Box::pin(std::future::ready((CallReply::Failed, Bytes::new())));
         }
         let partition = envelope.partition;
         if node == self.me {
-            let (replica, pause) = (self.replica.clone(), self.resend_pause);
+            let (replica, pause) = (self.replica.clone(), self.resend_delay);
             return Box::pin(async move {
-                // Until this node knows its floor, as others are asked again until they do.
+                // Wait until this node has its purge watermark, just as requests to peers are retried until they do.
                 while envelope.call.needs_floor() && replica.is_entering(partition) {
-                    replica.rest(pause).await;
+                    replica.sleep(pause).await;
                 }
-                replica.answer_here(envelope, payload).await
+                replica.serve_own_call(envelope, payload).await
             });
         }
         let calls = self.clone();
@@ -74,78 +80,79 @@ impl Calls {
             body: payload.into_bytes(),
         };
         Box::pin(async move {
-            // The view of the request may rest on what this node said of its own syncs: what raises it elsewhere must not
-            // be taken back by a crash here.
+            // The request's view may depend on this node's own sync announcements. They raise the peer's view, so a
+            // crash here must not undo them.
             if calls.layouts().durable().await.is_err() {
-                return (Answer::Failed, Bytes::new());
+                return (CallReply::Failed, Bytes::new());
             }
             loop {
-                let answered = calls.send(node, lane, &message).await;
-                match &answered.0 {
-                    Answer::Refused(Refusal::NeedLayout(version)) => {
-                        let knows = calls.exchange(node).await;
-                        if knows.is_none_or(|newest| newest < *version) {
-                            calls.env.clock.sleep(calls.resend_pause).await;
+                let received = calls.send(node, lane, &message).await;
+                match &received.0 {
+                    CallReply::Refused(Refusal::NeedLayout(version)) => {
+                        let peer_newest = calls.exchange(node).await;
+                        if peer_newest.is_none_or(|newest| newest < *version) {
+                            calls.env.clock.sleep(calls.resend_delay).await;
                         }
                     }
-                    Answer::Refused(Refusal::Entering) => calls.env.clock.sleep(calls.resend_pause).await,
-                    Answer::Refused(Refusal::Stale(view) | Refusal::NotOwner(view)) => {
+                    CallReply::Refused(Refusal::Entering) => calls.env.clock.sleep(calls.resend_delay).await,
+                    CallReply::Refused(Refusal::Stale(view) | Refusal::NotOwner(view)) => {
                         calls.catch_up(node, partition, *view).await;
-                        return answered;
+                        return received;
                     }
-                    Answer::Row { .. } | Answer::Scanned(_) | Answer::Summaries(_) | Answer::Deleted(_) => {
-                        return answered;
+                    CallReply::Row { .. } | CallReply::Scanned(_) | CallReply::Summaries(_) | CallReply::Deleted(_) => {
+                        return received;
                     }
-                    Answer::Stored
-                    | Answer::NeedData
-                    | Answer::Block
-                    | Answer::NoBlock
-                    | Answer::Pulled(_)
-                    | Answer::Digest { .. }
-                    | Answer::Leaves(_)
-                    | Answer::References { .. }
-                    | Answer::Reported(_)
-                    | Answer::Forgotten(_) => return answered,
-                    Answer::Key { .. } | Answer::Current(_) | Answer::Versions { .. } => return answered,
-                    Answer::Resharded { .. } | Answer::Move(_) | Answer::Local(_) => return answered,
-                    Answer::Searched(_) | Answer::CurrentHeads(_) => return answered,
-                    Answer::Items { .. } | Answer::Full | Answer::Failed => return answered,
+                    CallReply::Stored
+                    | CallReply::NeedData
+                    | CallReply::Block
+                    | CallReply::NoBlock
+                    | CallReply::Pulled(_)
+                    | CallReply::Digest { .. }
+                    | CallReply::Leaves(_)
+                    | CallReply::References { .. }
+                    | CallReply::Reported(_)
+                    | CallReply::Forgotten(_) => return received,
+                    CallReply::Key { .. } | CallReply::Current(_) | CallReply::Versions { .. } => return received,
+                    CallReply::Resharded { .. } | CallReply::Move(_) | CallReply::Local(_) => return received,
+                    CallReply::Searched(_) | CallReply::CurrentHeads(_) => return received,
+                    CallReply::Items { .. } | CallReply::Full | CallReply::Failed => return received,
                 }
             }
         })
     }
 
-    /// Sends until there is an answer.
-    async fn send(&self, node: NodeId, lane: Lane, message: &Message) -> Answered {
+    /// Resends a message until there is a reply.
+    async fn send(&self, node: NodeId, lane: Lane, message: &Message) -> ReplyWithBody {
         let Some(peer) = self.peer_of(node) else {
-            return (Answer::Failed, Bytes::new());
+            return (CallReply::Failed, Bytes::new());
         };
         loop {
             match self.network.call(peer, lane, message.clone()).await {
-                Ok(answer) => return read_answer(answer),
-                Err(LinkError::NotConnected | LinkError::Lost) => self.env.clock.sleep(self.resend_pause).await,
+                Ok(reply) => return decode_reply(reply),
+                Err(LinkError::NotConnected | LinkError::Lost) => self.env.clock.sleep(self.resend_delay).await,
                 Err(error @ LinkError::TooLarge { .. }) => {
                     tracing::error!(%error, "cannot send a request to a peer");
-                    return (Answer::Failed, Bytes::new());
+                    return (CallReply::Failed, Bytes::new());
                 }
             }
         }
     }
 
-    /// Sends once, and waits no longer than requests do.
+    /// Sends a message once, and waits at most for the request deadline.
     pub(crate) async fn send_once(&self, node: NodeId, message: Message) -> Option<Message> {
         let call = self.network.call(self.peer_of(node)?, Lane::Control, message);
-        let answer = self.env.timeout(self.deadline, call).await.ok().and_then(Result::ok);
-        self.note_contact(node, answer.is_some());
-        answer
+        let reply = self.env.timeout(self.deadline, call).await.ok().and_then(Result::ok);
+        self.note_contact(node, reply.is_some());
+        reply
     }
 
-    /// Learns what a node knows that refused a request for it.
+    /// Adopts the newer view for which a node has rejected a request.
     async fn catch_up(&self, node: NodeId, partition: Partition, view: View) {
         if self.layouts().now().newest() < view.hi {
             self.exchange(node).await;
         }
-        // What cannot be learned may be of layouts that were not forced, or were: their numbers say nothing here.
+        // If the layouts cannot be learned, the peer is on the other side of a forced layout, and its version numbers
+        // are meaningless here.
         if self.layouts().now().newest() < view.hi {
             return;
         }
@@ -154,30 +161,30 @@ impl Calls {
         }
     }
 
-    /// From now on these are told of layouts as well: a node hears of those that do not name it yet, and of those that
-    /// came after everybody left whom it had begun with.
-    pub fn meet(&self, nodes: impl Iterator<Item = (NodeId, PeerId)>) {
-        let mut met = self.met.write().unwrap_or_else(PoisonError::into_inner);
-        *met = nodes.collect();
+    /// Sets the nodes that receive layouts even if no layout includes them. A node thereby learns of layouts before it
+    /// has a role, and after all nodes of its first layout have left.
+    pub fn set_known_nodes(&self, nodes: impl Iterator<Item = (NodeId, PeerId)>) {
+        let mut known_nodes = self.known_nodes.write().unwrap_or_else(PoisonError::into_inner);
+        *known_nodes = nodes.collect();
     }
 
-    pub fn met(&self) -> Vec<NodeId> {
-        let met = self.met.read().unwrap_or_else(PoisonError::into_inner);
-        met.keys().copied().collect()
+    pub fn known_nodes(&self) -> Vec<NodeId> {
+        let known_nodes = self.known_nodes.read().unwrap_or_else(PoisonError::into_inner);
+        known_nodes.keys().copied().collect()
     }
 
-    /// Whether the node knows the messages of [`crate::health::condition`].
-    pub(crate) fn tells_how_it_is(&self, node: NodeId) -> bool {
-        self.speaks(node, SINCE_CONDITION)
+    /// Whether the node supports the messages of [`crate::health::condition`].
+    pub(crate) fn supports_condition(&self, node: NodeId) -> bool {
+        self.supports(node, SINCE_CONDITION)
     }
 
-    /// Whether the node knows [`trellis_spec::peer::Call::FetchWithin`].
-    pub(crate) fn reads_within_blocks(&self, node: NodeId) -> bool {
-        self.speaks(node, SINCE_PARTS_OF_BLOCKS)
+    /// Whether the node supports [`trellis_spec::peer::Call::FetchWithin`].
+    pub(crate) fn supports_fetch_within(&self, node: NodeId) -> bool {
+        self.supports(node, SINCE_PARTS_OF_BLOCKS)
     }
 
-    /// Whether the node knows the messages of this version.
-    pub(crate) fn speaks(&self, node: NodeId, version: u16) -> bool {
+    /// Whether the node supports the messages of this link version.
+    pub(crate) fn supports(&self, node: NodeId, version: u16) -> bool {
         node == self.me
             || self
                 .peer_of(node)
@@ -193,24 +200,24 @@ impl Calls {
         self.network.round_trip(self.peer_of(node)?)
     }
 
-    /// The key of a node that some layout names, or that is known otherwise.
+    /// The public key of a node that is in some layout, or is otherwise known.
     pub(crate) fn peer_of(&self, node: NodeId) -> Option<PeerId> {
         let known = self.layouts().now();
         let mut layouts = known.peer.knowledge.newest_first();
         if let Some(member) = layouts.find_map(|layout| layout.member(node)) {
             return Some(PeerId(member.key));
         }
-        let met = self.met.read().unwrap_or_else(PoisonError::into_inner);
-        met.get(&node).copied()
+        let known_nodes = self.known_nodes.read().unwrap_or_else(PoisonError::into_inner);
+        known_nodes.get(&node).copied()
     }
 }
 
-fn read_answer(answer: Message) -> Answered {
-    match decode(&answer.head) {
-        Ok(decoded) => (decoded, answer.body),
+fn decode_reply(reply: Message) -> ReplyWithBody {
+    match decode(&reply.head) {
+        Ok(decoded) => (decoded, reply.body),
         Err(error) => {
             tracing::warn!(%error, "cannot decode a peer's reply");
-            (Answer::Failed, Bytes::new())
+            (CallReply::Failed, Bytes::new())
         }
     }
 }

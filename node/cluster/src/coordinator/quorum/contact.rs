@@ -1,30 +1,31 @@
-//! Notes which nodes answer, and has copies compared when one is back ([`crate::inventory::contact`]).
+//! Records which nodes reply, and schedules anti-entropy repair when one is reachable again
+//! ([`crate::inventory::contact`]).
 
 use std::sync::Arc;
 
 use trellis_spec::quorum::NodeId;
 
 use super::calls::Calls;
-use crate::inventory::contact::{LOOK_AFTER, Part};
+use crate::inventory::contact::{COMPARE_DELAY, PeerRole};
 
 impl Calls {
-    /// A node was asked, and answered or did not.
-    pub(crate) fn note_contact(&self, node: NodeId, answered: bool) {
+    /// Records whether a node replied to a request.
+    pub(crate) fn note_contact(&self, node: NodeId, has_replied: bool) {
         let (known, contact) = (self.layouts().now(), &self.replica.repairs().contact);
         let newest = known.peer.knowledge.newest();
         let part = match newest.and_then(|newest| newest.member(node)) {
-            Some(member) if member.role.stores() => Part::Replica,
-            Some(_) | None => Part::Source,
+            Some(member) if member.role.stores() => PeerRole::Replica,
+            Some(_) | None => PeerRole::Source,
         };
-        if !answered {
+        if !has_replied {
             contact.failed(node, part, self.env.clock.monotonic());
-        } else if contact.answered(node, part) {
-            self.look_later();
+        } else if contact.replied(node, part) {
+            self.schedule_repair();
         }
     }
 
-    fn look_later(&self) {
-        let (replica, pause) = (Arc::downgrade(&self.replica), self.env.clock.sleep(LOOK_AFTER));
+    fn schedule_repair(&self) {
+        let (replica, pause) = (Arc::downgrade(&self.replica), self.env.clock.sleep(COMPARE_DELAY));
         let task = async move {
             pause.await;
             if let Some(replica) = replica.upgrade() {

@@ -1,10 +1,10 @@
-//! Notes which replicas did not take a write ([`crate::inventory::misses`]).
+//! Records which replicas missed a write ([`crate::inventory::misses`]).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use trellis_spec::layout::Partition;
-use trellis_spec::peer::Answer;
+use trellis_spec::peer::CallReply;
 use trellis_spec::quorum::NodeId;
 use trellis_spec::register::Reply;
 use trellis_spec::version::Response;
@@ -14,19 +14,19 @@ use crate::coordinator::routing::place::Place;
 use crate::coordinator::routing::route::ShardRoute;
 use crate::inventory::misses::Miss;
 
-/// The replicas that have not yet taken a write that a majority took. Those that have not when this is dropped have
-/// missed it.
-pub(crate) struct Owed {
+/// The replicas that have not yet acknowledged a write that a majority has stored. Dropping it records the remaining
+/// ones as having missed the write.
+pub(crate) struct PendingAcks {
     calls: Calls,
     partition: Partition,
     route: Option<Arc<ShardRoute>>,
     nodes: BTreeSet<NodeId>,
 }
 
-impl Owed {
-    /// None of the replicas is known to have taken it.
-    pub fn new(calls: &Calls, place: &Place) -> Self {
-        Owed {
+impl PendingAcks {
+    /// Starts with all replicas of the place outstanding.
+    pub(crate) fn new(calls: &Calls, place: &Place) -> Self {
+        PendingAcks {
             calls: calls.clone(),
             partition: place.partition,
             route: place.route.clone(),
@@ -34,59 +34,61 @@ impl Owed {
         }
     }
 
-    /// What one of them answered.
-    pub fn hear(&mut self, node: NodeId, took: Result<(), Miss>) {
+    /// Records the reply of one replica.
+    pub(crate) fn record(&mut self, node: NodeId, ack: Result<(), Miss>) {
         if self.nodes.remove(&node)
-            && let Err(why) = took
+            && let Err(why) = ack
         {
-            self.note(node, why);
+            self.record_miss(node, why);
         }
     }
 
-    fn note(&self, node: NodeId, why: Miss) {
+    fn record_miss(&self, node: NodeId, why: Miss) {
         let (misses, at_us) = (&self.calls.replica.repairs().misses, self.calls.env.clock.wall_us());
         let replica = self.route.as_ref().and_then(|route| route.destination_replica(node));
         let (node, partition) = replica.unwrap_or((node, self.partition));
-        misses.note(node, partition, why, at_us);
+        misses.record(node, partition, why, at_us);
     }
 }
 
-impl Drop for Owed {
+impl Drop for PendingAcks {
     fn drop(&mut self) {
         for node in std::mem::take(&mut self.nodes) {
-            self.note(node, Miss::Unreached);
+            self.record_miss(node, Miss::Unreached);
         }
     }
 }
 
-/// Did a replica take what it was sent? Who holds or promised something newer has no need of it, unless the one that got
-/// the promise changes nothing: what that leaves behind is found when copies are compared next.
-pub(crate) fn took(answer: &Answer) -> Result<(), Miss> {
-    match answer {
-        Answer::Row { reply, .. } => took_value(reply),
-        Answer::Key { response, .. } => match response {
-            Response::Current { reply, .. } | Response::Version { reply, .. } => took_value(reply),
+/// Whether a reply shows that the replica stored the write, or why it did not.
+///
+/// A replica that holds or has promised something newer does not need the write. If the holder of that promise then
+/// writes nothing, the next anti-entropy repair finds the gap.
+pub(crate) fn ack_of(call_reply: &CallReply) -> Result<(), Miss> {
+    match call_reply {
+        CallReply::Row { reply, .. } => value_ack(reply),
+        CallReply::Key { response, .. } => match response {
+            Response::Current { reply, .. } | Response::Version { reply, .. } => value_ack(reply),
             Response::Scan(_) => Err(Miss::Unreached),
         },
-        Answer::Current(_) | Answer::Versions { .. } => Err(Miss::Unreached),
-        Answer::Searched(_) | Answer::CurrentHeads(_) => Err(Miss::Unreached),
-        Answer::Stored | Answer::Items { is_rejected: false, .. } => Ok(()),
-        Answer::Full => Err(Miss::Full),
-        Answer::Failed => Err(Miss::Failed),
-        Answer::Refused(_) | Answer::NeedData | Answer::Items { .. } => Err(Miss::Unreached),
-        Answer::Scanned(_)
-        | Answer::Summaries(_)
-        | Answer::Deleted(_)
-        | Answer::Block
-        | Answer::NoBlock
-        | Answer::Pulled(_) => Err(Miss::Unreached),
-        Answer::References { .. } | Answer::Digest { .. } | Answer::Leaves(_) => Err(Miss::Unreached),
-        Answer::Reported(_) | Answer::Forgotten(_) => Err(Miss::Unreached),
-        Answer::Resharded { .. } | Answer::Move(_) | Answer::Local(_) => Err(Miss::Unreached),
+        CallReply::Current(_) | CallReply::Versions { .. } => Err(Miss::Unreached),
+        CallReply::Searched(_) | CallReply::CurrentHeads(_) => Err(Miss::Unreached),
+        CallReply::Stored | CallReply::Items { is_rejected: false, .. } => Ok(()),
+        CallReply::Full => Err(Miss::Full),
+        CallReply::Failed => Err(Miss::Failed),
+        CallReply::Refused(_) | CallReply::NeedData | CallReply::Items { .. } => Err(Miss::Unreached),
+        CallReply::Scanned(_)
+        | CallReply::Summaries(_)
+        | CallReply::Deleted(_)
+        | CallReply::Block
+        | CallReply::NoBlock
+        | CallReply::Pulled(_) => Err(Miss::Unreached),
+        CallReply::References { .. } | CallReply::Digest { .. } | CallReply::Leaves(_) => Err(Miss::Unreached),
+        CallReply::Reported(_) | CallReply::Forgotten(_) => Err(Miss::Unreached),
+        CallReply::Resharded { .. } | CallReply::Move(_) | CallReply::Local(_) => Err(Miss::Unreached),
     }
 }
 
-fn took_value<V>(reply: &Reply<V>) -> Result<(), Miss> {
+fn value_ack<V>(reply: &Reply<V>) -> Result<(), Miss> {
     match reply {
         Reply::Accept | Reply::Nack { .. } => Ok(()),
         Reply::TooFarAhead => Err(Miss::Clock),

@@ -1,53 +1,54 @@
-//! One question to several replicas, whose answers are counted by the caller.
+//! Sends requests to several replicas, and lets the caller decide when the replies suffice.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use trellis_link::Lane;
-use trellis_spec::peer::{Answer, Call};
+use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::NodeId;
 
 use crate::coordinator::Coordinator;
 use crate::coordinator::routing::place::Place;
 
-/// How often it is asked whether what was said is enough now, though nobody said more: somebody may have gone away.
-const GLANCE: Duration = Duration::from_secs(1);
+/// The interval at which `is_enough` is evaluated without a new reply, because a node may have become unreachable.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What nodes said.
-pub type Told<T> = BTreeMap<NodeId, T>;
+/// The replies received, by node.
+pub(crate) type Replies<T> = BTreeMap<NodeId, T>;
 
 impl Coordinator {
-    /// What these said, until it is enough, or the time is over. An answer that `read` makes nothing of is as good as none.
+    /// Collects replies until `is_enough` holds, all nodes have replied, or `timeout` has passed. A reply for which
+    /// `read` returns `None` is ignored.
     pub async fn poll<T>(
         &self,
         place: &Place,
         lane: Lane,
-        asked: impl Iterator<Item = (NodeId, Call)>,
-        within: Duration,
-        read: impl Fn(Answer) -> Option<T>,
-        mut is_enough: impl FnMut(&Told<T>) -> bool,
-    ) -> Told<T> {
-        let ask = |(node, call)| {
+        requests: impl Iterator<Item = (NodeId, Call)>,
+        timeout: Duration,
+        read: impl Fn(CallReply) -> Option<T>,
+        mut is_enough: impl FnMut(&Replies<T>) -> bool,
+    ) -> Replies<T> {
+        let send = |(node, call)| {
             let called = self.call_member(place, node, lane, call);
             async move { (node, called.await.0) }
         };
-        let mut calls: FuturesUnordered<_> = asked.map(ask).collect();
-        let mut told = BTreeMap::new();
+        let mut calls: FuturesUnordered<_> = requests.map(send).collect();
+        let mut replies = BTreeMap::new();
         let listen = async {
             loop {
-                match self.env.timeout(GLANCE, calls.next()).await {
-                    Ok(Some((node, answer))) => told.extend(read(answer).map(|value| (node, value))),
+                match self.env.timeout(RECHECK_INTERVAL, calls.next()).await {
+                    Ok(Some((node, reply))) => replies.extend(read(reply).map(|value| (node, value))),
                     Ok(None) => break,
                     Err(_) => {}
                 }
-                if is_enough(&told) {
+                if is_enough(&replies) {
                     break;
                 }
             }
         };
-        // A node that did not answer in time has said nothing.
-        let _ = self.env.timeout(within, listen).await;
-        told
+        // After a timeout, the replies so far are the result.
+        let _ = self.env.timeout(timeout, listen).await;
+        replies
     }
 }

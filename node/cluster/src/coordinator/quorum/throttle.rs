@@ -1,4 +1,4 @@
-//! Clients go first: work in the background is held back while they are served, here or by other nodes.
+//! Throttles background work while this node or its peers serve clients.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,21 +6,21 @@ use std::time::Duration;
 use trellis_env::Env;
 
 use crate::common::limits::Limits;
-use crate::peers::standing::{Moment, Standing};
+use crate::peers::trust::{EventTime, PeerTrust};
 use crate::replica::Replica;
 
-/// How long after an operation of a client work in the background is still held back.
-const BUSY: Duration = Duration::from_secs(1);
-/// How many times as fast it is while no client is served.
+/// How long background work stays throttled after a client operation.
+const BUSY_PERIOD: Duration = Duration::from_secs(1);
+/// The factor by which background work speeds up without client load.
 const IDLE_SPEEDUP: u32 = 10;
 
-/// See the module.
+/// The rate limiter for background work.
 pub struct Throttle {
     env: Env,
     steps_per_s: u64,
     replica: Arc<Replica>,
-    /// When a client asked for something last.
-    served: Moment,
+    /// The time of the latest client operation.
+    last_client_operation: EventTime,
 }
 
 impl Throttle {
@@ -29,36 +29,38 @@ impl Throttle {
             env,
             steps_per_s: limits.collect_steps_per_s.max(1),
             replica,
-            served: Moment::default(),
+            last_client_operation: EventTime::default(),
         }
     }
 
-    /// A client asks for something.
-    pub(in crate::coordinator) fn note_client(&self) {
-        self.served.is(self.env.clock.monotonic());
+    /// Records a client operation.
+    pub(in crate::coordinator) fn record_client_request(&self) {
+        self.last_client_operation.set(self.env.clock.monotonic());
         if let Some(standing) = self.replica.standing() {
-            standing.note_client();
+            standing.record_client_request();
         }
     }
 
-    /// So many steps take their share of a second, or less while no client is served.
-    pub(in crate::coordinator) async fn rest(&self, steps: u64) {
-        self.env.clock.sleep(self.share_of(steps) / self.speedup()).await;
+    /// Sleeps for the time that `steps` steps may take, which is shorter without client load.
+    pub(in crate::coordinator) async fn wait(&self, steps: u64) {
+        self.env.clock.sleep(self.duration_of(steps) / self.speedup()).await;
     }
 
-    /// How many times as fast as it is set work in the background is now.
+    /// The factor by which background work may currently exceed its configured rate.
     pub(crate) fn speedup(&self) -> u32 {
         if self.is_busy() { 1 } else { IDLE_SPEEDUP }
     }
 
-    /// How long so many steps are to take.
-    pub(crate) fn share_of(&self, steps: u64) -> Duration {
+    /// The time that `steps` steps take at the configured rate.
+    pub(crate) fn duration_of(&self, steps: u64) -> Duration {
         Duration::from_micros(1_000_000 * steps / self.steps_per_s)
     }
 
-    /// Are clients served, here or by other nodes?
+    /// Whether this node or a peer is serving clients.
     pub(crate) fn is_busy(&self) -> bool {
-        let here = self.served.was_within(BUSY, self.env.clock.monotonic());
-        here || self.replica.standing().is_some_and(Standing::others_serve)
+        let here = self
+            .last_client_operation
+            .was_within(BUSY_PERIOD, self.env.clock.monotonic());
+        here || self.replica.standing().is_some_and(PeerTrust::peers_serve_clients)
     }
 }

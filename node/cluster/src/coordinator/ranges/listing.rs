@@ -7,29 +7,29 @@ use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_link::{Lane, SINCE_SKIPS, SINCE_SUMMARIES};
 use trellis_spec::gate::Gate;
-use trellis_spec::listing::{Counted, ListingStep, Page, Skip, SkipStep};
+use trellis_spec::listing::{ListingStep, Page, ReplyFilter, Skip, SkipStep};
 use trellis_spec::machine::Machine;
-use trellis_spec::peer::{Answer, Call};
+use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::register::Fetch;
 use trellis_spec::row::{Address, Row, RowKey};
 use trellis_spec::shard::relocate;
 use trellis_spec::trace::ListingEvent;
 
 use crate::coordinator::Coordinator;
-use crate::coordinator::quorum::watched;
+use crate::coordinator::quorum::recorded;
 use crate::coordinator::routing::place::{Place, Spread, Target};
 use crate::coordinator::routing::route::is_redirection;
 use crate::coordinator::rows::operations::ClusterError;
 use crate::replica::summary::{Listable, Span, replaced};
 
-/// Tombstones that are skipped in one round trip. A replica that has to read them takes about a second.
+/// The maximum number of tombstones that one round trip skips. A replica that has to read them takes about a second.
 const SKIPPED_MAX: u64 = 1 << 20;
 /// A page that is not full ends after this many shards, so that it is read within the deadline of one request.
 const SHARDS_PER_PAGE_MAX: usize = 4;
 
 /// A page of rows, and whether some replica's gate was closed.
 pub struct Listed<V = Row> {
-    /// The rows; none is a suspect any more.
+    /// The rows, none of which is still a suspect.
     pub page: Page<RowKey, V>,
     /// The gate as the replicas reported it.
     pub gate: Gate,
@@ -45,26 +45,27 @@ enum Scan<V> {
 }
 
 impl Coordinator {
-    /// One page of a range, as a majority holds it; what differs is repaired before it is returned.
+    /// Reads one page of a range from a majority. Rows on which the replicas differ are repaired first.
     #[boxed]
-    pub async fn list(&self, span: &Span, counted: Counted) -> Result<Listed, ClusterError> {
+    pub async fn list(&self, span: &Span, counted: ReplyFilter) -> Result<Listed, ClusterError> {
         self.list_as(span, counted).await
     }
 
-    /// The same of rows or of summaries of objects.
-    pub async fn list_as<V: Listable>(&self, span: &Span, counted: Counted) -> Result<Listed<V>, ClusterError> {
+    /// Like [`Self::list`], for either rows or object summaries.
+    pub async fn list_as<V: Listable>(&self, span: &Span, counted: ReplyFilter) -> Result<Listed<V>, ClusterError> {
         let listed = self.scan_in_time(span, counted).await?;
         self.repaired(span, listed).await
     }
 
-    /// One page of a range with its suspects: every row is there that was acknowledged, and perhaps some that were not.
+    /// Reads one page of a range without repairing its suspects. It has every acknowledged row, and possibly
+    /// unacknowledged ones.
     #[boxed]
-    pub async fn list_as_it_is(&self, span: &Span, counted: Counted) -> Result<Listed, ClusterError> {
+    pub async fn list_as_it_is(&self, span: &Span, counted: ReplyFilter) -> Result<Listed, ClusterError> {
         self.scan_in_time(span, counted).await
     }
 
-    /// Where a listing goes on behind the tombstones that the range begins with, as far as a majority holds the same ones.
-    /// Nothing where no majority tells: pages can be read all the same.
+    /// The key after the tombstones at the start of the range, as far as a majority has the same ones. Returns `None`
+    /// if no majority responds; the caller can still read pages.
     pub async fn skip_deleted(&self, span: &Span) -> Option<RowKey> {
         let (deadline, mut limit) = (Duration::from_millis(self.limits.request_deadline_ms), SKIPPED_MAX);
         while limit >= span.limit as u64 {
@@ -83,12 +84,13 @@ impl Coordinator {
         if place.is_joint() {
             return SkipStep::Wait;
         }
-        // The others may be no majority, and a node that is down would be waited for.
+        // The nodes that support skipping may not be an online majority, and the request would then wait for its
+        // deadline.
         if !place
             .sets
             .members()
             .iter()
-            .all(|node| self.calls.speaks(*node, SINCE_SKIPS))
+            .all(|node| self.calls.supports(*node, SINCE_SKIPS))
         {
             return SkipStep::Wait;
         }
@@ -96,12 +98,12 @@ impl Coordinator {
         let (mut calls, end) = (FuturesUnordered::new(), place.row_end(&span.from, &span.to));
         for node in self.nearest_first(place.sets.members()) {
             let (from, to) = (span.from.clone(), end.as_ref().unwrap_or(&span.to).clone());
-            let answered = self.call_member(&place, node, Lane::Control, Call::Skip { from, to, limit });
-            calls.push(async move { (node, answered.await.0) });
+            let pending_reply = self.call_member(&place, node, Lane::Control, Call::Skip { from, to, limit });
+            calls.push(async move { (node, pending_reply.await.0) });
         }
-        while let Some((node, answer)) = calls.next().await {
-            let Answer::Deleted(mut deleted) = answer else {
-                match self.redirect(&place, &span.from, &answer).await {
+        while let Some((node, reply)) = calls.next().await {
+            let CallReply::Deleted(mut deleted) = reply else {
+                match self.redirect(&place, &span.from, &reply).await {
                     Some(_) => break,
                     None => continue,
                 }
@@ -118,14 +120,15 @@ impl Coordinator {
         SkipStep::Wait
     }
 
-    async fn scan_in_time<V: Listable>(&self, span: &Span, counted: Counted) -> Result<Listed<V>, ClusterError> {
+    async fn scan_in_time<V: Listable>(&self, span: &Span, counted: ReplyFilter) -> Result<Listed<V>, ClusterError> {
         let limit = Duration::from_millis(self.limits.request_deadline_ms);
         let scanned = self.env.timeout(limit, self.scan(span, counted)).await;
         scanned.map_err(|_| ClusterError::Unreached)?
     }
 
-    /// Reads one shard after the other until the page is full. All replies for one shard are given under one view and map.
-    async fn scan<V: Listable>(&self, span: &Span, counted: Counted) -> Result<Listed<V>, ClusterError> {
+    /// Reads one shard after the other until the page is full. All replies for one shard are given under one view and
+    /// map.
+    async fn scan<V: Listable>(&self, span: &Span, counted: ReplyFilter) -> Result<Listed<V>, ClusterError> {
         let mut place = self.place_row(&span.placement, &span.from, Spread::Majorities);
         let (mut rest, mut lower, mut shards) = (None, None, 1);
         loop {
@@ -156,26 +159,26 @@ impl Coordinator {
         }
     }
 
-    async fn scan_at<V: Listable>(&self, place: &Place, span: &Span, counted: Counted) -> Scan<V> {
+    async fn scan_at<V: Listable>(&self, place: &Place, span: &Span, counted: ReplyFilter) -> Scan<V> {
         let end = place.row_end(&span.from, &span.to);
         let clipped = end.clone().map(|to| Span { to, ..span.clone() });
         let span = clipped.as_ref().unwrap_or(span);
-        let mut listing = watched::listing(self.replica.recorder(), place, span, counted);
+        let mut listing = recorded::listing(self.replica.recorder(), place, span, counted);
         let mut calls = FuturesUnordered::new();
         for node in self.nearest_first(place.sets.members()) {
             listing.also(|run| run.events.push(ListingEvent::Asked(node)));
-            let call = V::call(span, self.calls.speaks(place.node_of(node), SINCE_SUMMARIES));
-            let answered = self.call_member(place, node, Lane::Control, call);
-            calls.push(async move { (node, answered.await.0) });
+            let call = V::call(span, self.calls.supports(place.node_of(node), SINCE_SUMMARIES));
+            let pending_reply = self.call_member(place, node, Lane::Control, call);
+            calls.push(async move { (node, pending_reply.await.0) });
         }
         let mut gate = Gate::Open;
-        while let Some((node, answer)) = calls.next().await {
-            if is_redirection(&answer)
-                && let Some(moved) = self.redirect(place, &span.from, &answer).await
+        while let Some((node, reply)) = calls.next().await {
+            if is_redirection(&reply)
+                && let Some(moved) = self.redirect(place, &span.from, &reply).await
             {
                 return Scan::Moved(moved);
             }
-            let Some(mut page) = V::page(answer) else { continue };
+            let Some(mut page) = V::page(reply) else { continue };
             if let Some(bucket) = place.sharded_bucket() {
                 let keys = page.rows.iter_mut().map(|(key, _)| key).chain(&mut page.bound);
                 keys.for_each(|key| relocate(key, bucket));
@@ -194,9 +197,9 @@ impl Coordinator {
         Scan::Failed(ClusterError::Unreached)
     }
 
-    /// Reads every suspect, which repairs it, some at a time.
+    /// Repairs every suspect by reading it, with bounded concurrency.
     async fn repaired<V: Listable>(&self, span: &Span, mut listed: Listed<V>) -> Result<Listed<V>, ClusterError> {
-        const REPAIRS_AT_A_TIME: usize = 32;
+        const REPAIR_CONCURRENCY: usize = 32;
         let suspects = listed.page.suspects.clone();
         let reads = suspects.into_iter().map(|key| async move {
             let target = Target {
@@ -208,7 +211,7 @@ impl Coordinator {
             };
             (key, self.read(&target, Fetch::Head).await)
         });
-        let mut reads = futures_util::stream::iter(reads).buffer_unordered(REPAIRS_AT_A_TIME);
+        let mut reads = futures_util::stream::iter(reads).buffer_unordered(REPAIR_CONCURRENCY);
         while let Some((key, found)) = reads.next().await {
             let found = found?.accepted.and_then(|held| replaced(held, V::of));
             listed.page.repaired(&key, found);

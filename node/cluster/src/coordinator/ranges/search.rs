@@ -6,7 +6,7 @@ use trellis_env::seeded::NodeRules;
 use trellis_link::{Lane, SINCE_SEARCH};
 use trellis_spec::gate::Gate;
 use trellis_spec::machine::Machine;
-use trellis_spec::peer::{Answer, Call, KeyRange};
+use trellis_spec::peer::{Call, CallReply, KeyRange};
 use trellis_spec::row::RowKey;
 use trellis_spec::search::{Hit, Request, Search, SearchStep, Section};
 
@@ -39,8 +39,8 @@ impl Coordinator {
             }));
             let mut calls = FuturesUnordered::new();
             for member in place.sets.members() {
-                let answered = self.call_member(&place, member, Lane::Control, call.clone());
-                calls.push(async move { (member, answered.await.0) });
+                let pending_reply = self.call_member(&place, member, Lane::Control, call.clone());
+                calls.push(async move { (member, pending_reply.await.0) });
             }
             let mut search = Search::<_, _, NodeRules>::new(place.sets.clone(), range.from.clone());
             let (mut step, mut gate) = (SearchStep::Wait, Gate::Open);
@@ -54,21 +54,23 @@ impl Coordinator {
                         SearchStep::Disputed | SearchStep::Done => None,
                     },
                 };
-                let Some((member, answer)) = reply else { break };
-                if is_redirection(&answer)
+                let Some((member, call_reply)) = reply else { break };
+                if is_redirection(&call_reply)
                     && let Some(moved) = self
-                        .redirect(&place, &range.bucket.currents_from(&range.from), &answer)
+                        .redirect(&place, &range.bucket.currents_from(&range.from), &call_reply)
                         .await
                 {
                     place = moved;
                     continue 'place;
                 }
-                let Answer::Searched(response) = answer else { continue };
+                let CallReply::Searched(response) = call_reply else {
+                    continue;
+                };
                 gate = gate.combined(response.gate);
                 step = search.on((member, response.chunks));
                 if step == SearchStep::Disputed {
                     // One more reply usually outvotes a lagging replica, which is cheaper than reading pages.
-                    stragglers.get_or_insert_with(|| self.patience(&place));
+                    stragglers.get_or_insert_with(|| self.straggler_timer(&place));
                 }
             }
             let mut sections = search.sections().unwrap_or_default();
@@ -82,6 +84,6 @@ impl Coordinator {
     /// Whether all replicas know the requests of searches. Those that do may not be a majority that is online.
     pub(in crate::coordinator) fn supports_search(&self, place: &Place) -> bool {
         let mut members = place.sets.members().into_iter();
-        members.all(|member| self.calls.speaks(place.node_of(member), SINCE_SEARCH))
+        members.all(|member| self.calls.supports(place.node_of(member), SINCE_SEARCH))
     }
 }

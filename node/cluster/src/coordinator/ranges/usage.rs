@@ -1,7 +1,7 @@
 //! Quorum reads of bucket usage: one request to each node, regardless of the number of buckets.
 //!
-//! [`trellis_spec::usage`] decides which replicas are queried and when a result is exact. This module batches the requests,
-//! and adds timeouts and retries.
+//! [`trellis_spec::usage`] decides which replicas are queried and when a result is exact. This module batches the
+//! requests, and adds timeouts and retries.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,64 +22,64 @@ use trellis_spec::usage::{Report, estimate, voters};
 
 use crate::coordinator::Coordinator;
 use crate::coordinator::quorum::calls::Calls;
-use crate::peers::standing::Standing;
-use crate::replica::tallies::Tally;
-use crate::replica::usage::{Answers, MapVersions, Question};
+use crate::peers::trust::PeerTrust;
+use crate::replica::counters::UsageCounters;
+use crate::replica::usage::{MapVersions, UsageReports, UsageRequest};
 use crate::wire::{decode, encode};
 
-/// Answers that come later are not waited for.
-const PATIENCE: Duration = Duration::from_secs(1);
-/// Where no majority agrees it is asked again, so many times in all, with these pauses.
+/// The timeout for the replies of one round.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
+/// The maximum number of rounds while no majority agrees.
 const ROUNDS: u32 = 3;
-const PAUSE: Duration = Duration::from_millis(20);
-/// Buckets that are asked about at a time: a message has room for them.
+/// The delay between two rounds.
+const ROUND_DELAY: Duration = Duration::from_millis(20);
+/// The maximum number of buckets in one query, so that it fits into a message.
 const BUCKETS_MAX: usize = 10_000;
 
-/// A partition that is asked about.
-struct Asked {
+/// The query about one partition, and the replies to it.
+struct PartitionQuery {
     partition: Partition,
     view: View,
     voters: ReplicaSets,
     buckets: Vec<BucketId>,
-    told: BTreeMap<NodeId, Vec<Tally>>,
+    replies: BTreeMap<NodeId, Vec<UsageCounters>>,
 }
 
 impl Calls {
-    async fn ask_usage(&self, node: NodeId, question: Question) -> (Answers, MapVersions) {
+    async fn query_usage(&self, node: NodeId, request: UsageRequest) -> (UsageReports, MapVersions) {
         if node != self.me {
-            if !self.speaks(node, SINCE_USAGE) {
+            if !self.supports(node, SINCE_USAGE) {
                 return Default::default();
             }
-            let head = [&[USAGE], &encode(&question)[..]].concat().into();
+            let head = [&[USAGE], &encode(&request)[..]].concat().into();
             let message = Message {
                 head,
                 body: Bytes::new(),
             };
-            let answer = self.send_once(node, message).await;
-            let decoded =
-                |answer: Message| Some((decode(&answer.head).ok()?, decode(&answer.body).unwrap_or_default()));
-            return answer.and_then(decoded).unwrap_or_default();
+            let reply = self.send_once(node, message).await;
+            let decoded = |reply: Message| Some((decode(&reply.head).ok()?, decode(&reply.body).unwrap_or_default()));
+            return reply.and_then(decoded).unwrap_or_default();
         }
-        let is_welcome = match self.replica.standing() {
-            Some(standing) => !Standing::is_refused(standing) && standing.is_welcome().await,
+        let is_trusted = match self.replica.standing() {
+            Some(standing) => !PeerTrust::is_refused(standing) && standing.is_accepted().await,
             None => true,
         };
-        match is_welcome && self.layouts().now().fenced().is_none() {
-            true => self.replica.tell_usage(&question).await,
+        match is_trusted && self.layouts().now().fenced().is_none() {
+            true => self.replica.report_usage(&request).await,
             false => Default::default(),
         }
     }
 }
 
-impl Asked {
-    fn question(&self) -> (Partition, View, Vec<BucketId>) {
+impl PartitionQuery {
+    fn request_entry(&self) -> (Partition, View, Vec<BucketId>) {
         (self.partition, self.view, self.buckets.clone())
     }
 
     /// The usage of the bucket at this position in `buckets`; `None` if no replica has reported it.
     fn estimate(&self, bucket: usize) -> Option<Usage> {
-        let reports = self.told.iter();
-        let reports = reports.filter_map(|(node, tallies)| Some((*node, report(tallies.get(bucket)?))));
+        let reports = self.replies.iter();
+        let reports = reports.filter_map(|(node, counters)| Some((*node, report(counters.get(bucket)?))));
         estimate::<NodeRules>(&self.voters, reports)
     }
 
@@ -89,12 +89,12 @@ impl Asked {
 }
 
 impl Coordinator {
-    /// What buckets hold whose indexes have so many shards. One is missing where no replica can tell.
+    /// The usage of buckets whose indexes have `shards` shards. A bucket is omitted if no replica can report it.
     pub async fn usage(&self, buckets: &[BucketId], shards: u16) -> BTreeMap<BucketId, Usage> {
         self.usage_with_items(buckets, shards, &BTreeSet::new()).await
     }
 
-    /// The same, including the K2V items of the buckets in `with_items`.
+    /// Like [`Self::usage`], including the K2V items of the buckets in `with_items`.
     #[boxed]
     pub async fn usage_with_items(
         &self,
@@ -103,30 +103,30 @@ impl Coordinator {
         with_items: &BTreeSet<BucketId>,
     ) -> BTreeMap<BucketId, Usage> {
         let mut usage = BTreeMap::new();
-        let at_a_time = match with_items.len() < BUCKETS_MAX / usize::from(ITEM_SHARDS) {
+        let chunk_size = match with_items.len() < BUCKETS_MAX / usize::from(ITEM_SHARDS) {
             true => BUCKETS_MAX,
             false => BUCKETS_MAX / usize::from(ITEM_SHARDS),
         };
-        for some in buckets.chunks(at_a_time) {
-            let (mut asked, mut maps) = self.ask_shards(some, shards, with_items).await;
+        for chunk in buckets.chunks(chunk_size) {
+            let (mut queries, mut maps) = self.query_shards(chunk, shards, with_items).await;
             for _ in 1..ROUNDS {
-                if asked.iter().all(Asked::is_agreed) {
+                if queries.iter().all(PartitionQuery::is_agreed) {
                     break;
                 }
-                self.env.clock.sleep(PAUSE).await;
-                (asked, maps) = self.ask_shards(some, shards, with_items).await;
+                self.env.clock.sleep(ROUND_DELAY).await;
+                (queries, maps) = self.query_shards(chunk, shards, with_items).await;
             }
-            usage.extend(by_bucket(summed(&asked), &maps));
+            usage.extend(by_bucket(summed(&queries), &maps));
         }
         usage
     }
 
-    /// The same after one question, whether or not a majority agrees.
+    /// Like [`Self::usage`], but returns after one round even if no majority agrees.
     pub async fn usage_now(&self, buckets: &[BucketId], shards: u16) -> BTreeMap<BucketId, Usage> {
         self.usage_now_with_items(buckets, shards, &BTreeSet::new()).await
     }
 
-    /// The same, including the K2V items of the buckets in `with_items`.
+    /// Like [`Self::usage_now`], including the K2V items of the buckets in `with_items`.
     #[boxed]
     pub async fn usage_now_with_items(
         &self,
@@ -134,31 +134,31 @@ impl Coordinator {
         shards: u16,
         with_items: &BTreeSet<BucketId>,
     ) -> BTreeMap<BucketId, Usage> {
-        let (asked, maps) = self.ask_shards(buckets, shards, with_items).await;
-        by_bucket(summed(&asked), &maps)
+        let (queries, maps) = self.query_shards(buckets, shards, with_items).await;
+        by_bucket(summed(&queries), &maps)
     }
 
     /// The usage of individual shards, after one query. It includes rows that are moving in or out.
     #[boxed]
     pub async fn usage_of_shards(&self, shards: &[ShardId]) -> BTreeMap<ShardId, Usage> {
-        summed(&self.ask(shards, 1, &BTreeSet::new()).await.0)
+        summed(&self.query_partitions(shards, 1, &BTreeSet::new()).await.0)
     }
 
-    /// Queries all range shards of these buckets, and also returns the maps of those that have been split. A query under a stale
-    /// map is repeated. If the map cannot be refreshed, the bucket is omitted.
+    /// Queries all range shards of these buckets, and also returns the maps of those that have been split. A query
+    /// under a stale map is repeated. If the map cannot be refreshed, the bucket is omitted.
     #[boxed]
-    async fn ask_shards(
+    async fn query_shards(
         &self,
         buckets: &[BucketId],
         shards: u16,
         with_items: &BTreeSet<BucketId>,
-    ) -> (Vec<Asked>, Vec<Arc<ShardMap>>) {
+    ) -> (Vec<PartitionQuery>, Vec<Arc<ShardMap>>) {
         let (mut buckets, mut tries) = (buckets.to_vec(), 0);
         loop {
             let maps: Vec<_> = buckets.iter().filter_map(|id| self.shard_maps.get(*id)).collect();
             let others = maps.iter().flat_map(|map| map.counted().into_iter().skip(1));
             let counted: Vec<ShardId> = buckets.iter().copied().chain(others).collect();
-            let (asked, mut stale) = self.ask(&counted, shards, with_items).await;
+            let (queries, mut stale) = self.query_partitions(&counted, shards, with_items).await;
             for map in &maps {
                 if stale
                     .get(&map.bucket())
@@ -169,7 +169,7 @@ impl Coordinator {
             }
             stale.retain(|bucket, _| buckets.contains(bucket));
             if stale.is_empty() {
-                return (asked, maps);
+                return (queries, maps);
             }
             tries += 1;
             if tries >= ROUNDS {
@@ -182,13 +182,13 @@ impl Coordinator {
         }
     }
 
-    async fn ask(
+    async fn query_partitions(
         &self,
         buckets: &[BucketId],
         shards: u16,
         with_items: &BTreeSet<BucketId>,
-    ) -> (Vec<Asked>, MapVersions) {
-        let mut partitions: BTreeMap<Partition, Asked> = BTreeMap::new();
+    ) -> (Vec<PartitionQuery>, MapVersions) {
+        let mut partitions: BTreeMap<Partition, PartitionQuery> = BTreeMap::new();
         for bucket in buckets {
             let item_shards = if with_items.contains(bucket) { ITEM_SHARDS } else { 0 };
             let of_items = (0..item_shards).map(|shard| Placement::Items(*bucket, shard));
@@ -196,62 +196,62 @@ impl Coordinator {
                 .map(|shard| Placement::Index(*bucket, shard))
                 .chain(of_items)
             {
-                let asked = self.asked(&placement);
-                let asked = partitions.entry(asked.partition).or_insert(asked);
-                if asked.buckets.last() != Some(bucket) {
-                    asked.buckets.push(*bucket);
+                let query = self.new_query(&placement);
+                let query = partitions.entry(query.partition).or_insert(query);
+                if query.buckets.last() != Some(bucket) {
+                    query.buckets.push(*bucket);
                 }
             }
         }
-        let mut asked: Vec<Asked> = partitions.into_values().collect();
+        let mut queries: Vec<PartitionQuery> = partitions.into_values().collect();
         let newest = self.layouts().now().mark();
         let mut nodes: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
-        for (index, asked) in asked.iter().enumerate() {
-            for node in asked.voters.members() {
+        for (index, query) in queries.iter().enumerate() {
+            for node in query.voters.members() {
                 nodes.entry(node).or_default().push(index);
             }
         }
         let mut calls = FuturesUnordered::new();
         for (node, of) in nodes {
-            let partitions = of.iter().map(|index| asked[*index].question()).collect();
-            let (through, question) = (self.calls.clone(), Question { newest, partitions });
-            calls.push(async move { (node, of, through.ask_usage(node, question).await) });
+            let partitions = of.iter().map(|index| queries[*index].request_entry()).collect();
+            let (sender, request) = (self.calls.clone(), UsageRequest { newest, partitions });
+            calls.push(async move { (node, of, sender.query_usage(node, request).await) });
         }
         let mut versions = MapVersions::new();
         let listen = async {
-            while let Some((node, of, (answers, fences))) = calls.next().await {
+            while let Some((node, of, (reports, fences))) = calls.next().await {
                 for (bucket, version) in fences {
                     let highest = versions.entry(bucket).or_default();
                     *highest = version.max(*highest);
                 }
-                for (index, tallies) in of.into_iter().zip(answers) {
-                    if let Some(tallies) = tallies {
-                        asked[index].told.insert(node, tallies);
+                for (index, counters) in of.into_iter().zip(reports) {
+                    if let Some(counters) = counters {
+                        queries[index].replies.insert(node, counters);
                     }
                 }
-                if asked.iter().all(Asked::is_agreed) {
+                if queries.iter().all(PartitionQuery::is_agreed) {
                     break;
                 }
             }
         };
-        // Who did not answer in time has said nothing.
-        let _ = self.env.timeout(PATIENCE, listen).await;
-        (asked, versions)
+        // After a timeout, the replies so far are the result.
+        let _ = self.env.timeout(REPLY_TIMEOUT, listen).await;
+        (queries, versions)
     }
 
-    fn asked(&self, placement: &Placement) -> Asked {
+    fn new_query(&self, placement: &Placement) -> PartitionQuery {
         let known = self.layouts().now();
         let knowledge = &known.peer.knowledge;
         let partition = knowledge
             .newest()
             .map_or(Partition(0), |layout| placement.partition(layout));
         let view = knowledge.view(partition);
-        Asked {
+        PartitionQuery {
             partition,
             view,
             voters: voters::<NodeRules>(knowledge, partition),
             buckets: Vec::new(),
-            told: BTreeMap::new(),
+            replies: BTreeMap::new(),
         }
     }
 }
@@ -271,11 +271,11 @@ fn by_bucket(mut usage: BTreeMap<ShardId, Usage>, maps: &[Arc<ShardMap>]) -> BTr
 }
 
 /// Adds up the partitions of each ID. An ID is omitted if no replica has reported one of its partitions.
-fn summed(asked: &[Asked]) -> BTreeMap<BucketId, Usage> {
+fn summed(queries: &[PartitionQuery]) -> BTreeMap<BucketId, Usage> {
     let mut sums: BTreeMap<BucketId, Option<Usage>> = BTreeMap::new();
-    for asked in asked {
-        for (index, bucket) in asked.buckets.iter().enumerate() {
-            let shard = asked.estimate(index);
+    for query in queries {
+        for (index, bucket) in query.buckets.iter().enumerate() {
+            let shard = query.estimate(index);
             sums.entry(*bucket)
                 .and_modify(|sum| *sum = sum.zip(shard).map(|(sum, shard)| sum.plus(shard)))
                 .or_insert(shard);
@@ -285,11 +285,11 @@ fn summed(asked: &[Asked]) -> BTreeMap<BucketId, Usage> {
     usage.collect()
 }
 
-fn report(tally: &Tally) -> Report {
+fn report(counters: &UsageCounters) -> Report {
     Report {
-        objects: tally.objects,
-        bytes: tally.bytes,
-        uploads: tally.uploads,
-        written_by: tally.written_by,
+        objects: counters.objects,
+        bytes: counters.bytes,
+        uploads: counters.uploads,
+        written_by: counters.written_by,
     }
 }

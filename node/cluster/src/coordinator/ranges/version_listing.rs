@@ -8,8 +8,8 @@ use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_link::Lane;
 use trellis_spec::gate::Gate;
-use trellis_spec::listing::{Counted, Listing, ListingStep};
-use trellis_spec::peer::{Answer, Call, KeyRange};
+use trellis_spec::listing::{Listing, ListingStep, ReplyFilter};
+use trellis_spec::peer::{Call, CallReply, KeyRange};
 use trellis_spec::quorum::{ReplicaSets, Verdict, Vote};
 use trellis_spec::register::{Content, Fetch, Value};
 use trellis_spec::row::{Object, Row, RowKey, Summary, VersionedKey};
@@ -19,7 +19,7 @@ use trellis_spec::version::Listed;
 use trellis_spec::version::page::{CurrentPage, KeyListing, merge_versions, suspect_disagreeing};
 
 use crate::coordinator::Coordinator;
-use crate::coordinator::quorum::poll::Told;
+use crate::coordinator::quorum::poll::Replies;
 use crate::coordinator::routing::place::Spread;
 use crate::coordinator::routing::route::is_redirection;
 use crate::coordinator::rows::operations::ClusterError;
@@ -45,8 +45,8 @@ impl Coordinator {
     /// The current object of each key in a page of the range; `None` if the key has been deleted.
     #[boxed]
     pub async fn list_current(&self, range: &KeyRange) -> Result<KeyPage<Option<Summary>>, ClusterError> {
-        let page_in = |answer| {
-            if let Answer::Current(page) = answer {
+        let page_in = |reply| {
+            if let CallReply::Current(page) = reply {
                 Some(page)
             } else {
                 None
@@ -56,12 +56,12 @@ impl Coordinator {
         self.merge_current(range, call, page_in, Some, summarize).await
     }
 
-    /// The same with the headers of each object.
+    /// Like [`Self::list_current`], with the headers of each object.
     #[boxed]
     pub async fn list_current_heads(&self, range: &KeyRange) -> Result<KeyPage<Option<Hit>>, ClusterError> {
         if self.supports_search(&self.place_key(range.bucket, &range.from, Spread::Majorities)) {
-            let page_in = |answer| {
-                let Answer::CurrentHeads(page) = answer else {
+            let page_in = |reply| {
+                let CallReply::CurrentHeads(page) = reply else {
                     return None;
                 };
                 Some(page)
@@ -86,14 +86,14 @@ impl Coordinator {
         &self,
         range: &KeyRange,
         call: Call,
-        page_in: fn(Answer) -> Option<CurrentPage<V>>,
+        page_in: fn(CallReply) -> Option<CurrentPage<V>>,
         of_row: fn(V) -> Option<T>,
         of_object: fn(&Object) -> T,
     ) -> Result<KeyPage<Option<T>>, ClusterError> {
         let (sets, pages) = self
             .gather(range, call, page_in, |page| &mut page.scanned.bound)
             .await?;
-        let mut listing = Listing::<RowKey, V, NodeRules>::new(sets, Counted::All);
+        let mut listing = Listing::<RowKey, V, NodeRules>::new(sets, ReplyFilter::All);
         let (mut step, mut gate, mut disagreeing) = (ListingStep::Wait, Gate::Open, BTreeSet::new());
         for (node, page) in pages {
             if step == ListingStep::Wait {
@@ -134,8 +134,8 @@ impl Coordinator {
         reads.buffer_unordered(RECONCILE_CONCURRENCY).try_collect().await
     }
 
-    /// The versions of each key in a page of the range. For its first key, only versions below `below` are listed. The page ends
-    /// with the first key whose listing has a bound.
+    /// The versions of each key in a page of the range. For its first key, only versions below `below` are listed. The
+    /// page ends with the first key whose listing has a bound.
     #[boxed]
     pub async fn list_versions(
         &self,
@@ -146,8 +146,8 @@ impl Coordinator {
             range: range.clone(),
             below,
         };
-        let page_in = |answer| {
-            let Answer::Versions { page, gate } = answer else {
+        let page_in = |reply| {
+            let CallReply::Versions { page, gate } = reply else {
                 return None;
             };
             Some((page, gate))
@@ -190,39 +190,39 @@ impl Coordinator {
             .outcome
     }
 
-    /// The pages of a quorum, all under one view and shard map. `bound_of` gives access to the bound of a page, which must not
-    /// be beyond the end of the shard.
+    /// The pages of a quorum, all under one view and shard map. `bound_of` gives access to the bound of a page, which
+    /// must not be beyond the end of the shard.
     async fn gather<T>(
         &self,
         range: &KeyRange,
         call: Call,
-        page_in: impl Fn(Answer) -> Option<T>,
+        page_in: impl Fn(CallReply) -> Option<T>,
         bound_of: fn(&mut T) -> &mut Option<RowKey>,
-    ) -> Result<(ReplicaSets, Told<T>), ClusterError> {
+    ) -> Result<(ReplicaSets, Replies<T>), ClusterError> {
         let mut place = self.place_key(range.bucket, &range.from, Spread::Majorities);
         let mut deadline = self.deadline();
         'place: loop {
-            let (mut calls, mut pages) = (FuturesUnordered::new(), Told::new());
+            let (mut calls, mut pages) = (FuturesUnordered::new(), Replies::new());
             for member in place.sets.members() {
-                let answered = self.call_member(&place, member, Lane::Control, call.clone());
-                calls.push(async move { (member, answered.await.0) });
+                let pending_reply = self.call_member(&place, member, Lane::Control, call.clone());
+                calls.push(async move { (member, pending_reply.await.0) });
             }
             let end = place.key_end().filter(|end| end.starts_with(&range.prefix)).cloned();
             loop {
-                let (member, answer) = tokio::select! {
+                let (member, reply) = tokio::select! {
                     biased;
-                    heard = calls.next() => heard.ok_or(ClusterError::Unreached)?,
+                    received = calls.next() => received.ok_or(ClusterError::Unreached)?,
                     () = &mut deadline => return Err(ClusterError::Unreached),
                 };
-                if is_redirection(&answer)
+                if is_redirection(&reply)
                     && let Some(moved) = self
-                        .redirect(&place, &range.bucket.currents_from(&range.from), &answer)
+                        .redirect(&place, &range.bucket.currents_from(&range.from), &reply)
                         .await
                 {
                     place = moved;
                     continue 'place;
                 }
-                let Some(mut page) = page_in(answer) else { continue };
+                let Some(mut page) = page_in(reply) else { continue };
                 let bound = bound_of(&mut page);
                 *bound = bound.take().into_iter().chain(end.clone()).min();
                 pages.insert(member, page);

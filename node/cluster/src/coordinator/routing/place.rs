@@ -1,4 +1,4 @@
-//! Where rows and blocks live under the layouts of now, and what is asked there.
+//! The location of rows and blocks under the current layouts: partition, view and replicas.
 
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ impl Target {
     }
 }
 
-/// The row that an attempt is about, in a partition that is known.
+/// The row that an attempt operates on, within a known partition.
 #[derive(Debug, Clone, Copy)]
 pub struct Subject<'a> {
     pub key: &'a RowKey,
@@ -46,7 +46,7 @@ impl<'a> From<&'a Target> for Subject<'a> {
     }
 }
 
-/// Where something lives under a view.
+/// A partition and its replica sets under one view.
 #[derive(Clone, Debug)]
 pub struct Place {
     pub partition: Partition,
@@ -59,7 +59,7 @@ pub struct Place {
 }
 
 impl Place {
-    /// What epoch fencing has to know of a sync of this node here.
+    /// The context in which epoch fencing checks this node's own sync of the partition.
     pub fn sync_context(&self) -> RequestContext {
         RequestContext::of_sync(self.partition, self.view, self.newest)
     }
@@ -75,17 +75,17 @@ impl Place {
     }
 }
 
-/// Whose answers an attempt needs.
+/// The replicas whose replies an attempt needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Spread {
-    /// Those of a majority of every active layout.
+    /// A majority in every active layout.
     Majorities,
-    /// Everybody's.
-    Everybody,
+    /// All replicas.
+    AllReplicas,
 }
 
 impl Coordinator {
-    /// Where a placement lives now.
+    /// The current place of a placement.
     pub fn place(&self, placement: &Placement) -> Place {
         self.place_of(self.partition_of(placement), Spread::Majorities)
     }
@@ -97,7 +97,7 @@ impl Coordinator {
         newest.map_or(Partition(0), |layout| placement.partition(layout))
     }
 
-    /// The same for a partition.
+    /// The current place of a partition.
     pub fn place_of(&self, partition: Partition, spread: Spread) -> Place {
         let known = self.layouts().now();
         let knowledge = &known.peer.knowledge;
@@ -105,8 +105,8 @@ impl Coordinator {
         let majorities = knowledge.replica_sets::<NodeRules>(partition, view);
         let sets = match spread {
             Spread::Majorities => majorities,
-            // One set for each: a quorum is a majority of every set.
-            Spread::Everybody => ReplicaSets::new(majorities.members().into_iter().map(|node| vec![node]).collect()),
+            // A quorum is a majority of every set, so one set per node requires all nodes.
+            Spread::AllReplicas => ReplicaSets::new(majorities.members().into_iter().map(|node| vec![node]).collect()),
         };
         Place {
             partition,
@@ -118,7 +118,7 @@ impl Coordinator {
         }
     }
 
-    /// The place under the view of now, if that is another one.
+    /// The place under the current view, if the view has changed.
     pub fn moved(&self, place: &Place) -> Option<Place> {
         let now = self.place_of(place.partition, place.spread);
         (now.view != place.view).then_some(now)

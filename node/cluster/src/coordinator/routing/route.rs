@@ -1,7 +1,7 @@
 //! Routes requests for the rows of a bucket to its [shards](trellis_spec::shard).
 //!
-//! Callers use the bucket's ID in all keys. This module selects the shards, replaces the ID, and adds the header. Requests for a
-//! bucket that has never been split are sent unchanged.
+//! Callers use the bucket's ID in all keys. This module selects the shards, replaces the ID, and adds the header.
+//! Requests for a bucket that has never been split are sent unchanged.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use trellis_env::{Boxed, boxed};
 use trellis_link::Lane;
 use trellis_spec::layout::{Partition, View};
 use trellis_spec::local;
-use trellis_spec::peer::{Answer, Call};
+use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::NodeId;
 use trellis_spec::row::{Address, BucketId, Placement, RowKey};
 use trellis_spec::shard::{
@@ -20,7 +20,7 @@ use trellis_spec::shard::{
 
 use super::place::{Place, Spread};
 use crate::coordinator::Coordinator;
-use crate::replica::{Answered, Payload};
+use crate::replica::{Payload, ReplyWithBody};
 
 /// The shards that a [`Place`] stands for.
 #[derive(Debug)]
@@ -164,7 +164,7 @@ impl Coordinator {
 
     /// The new place of a row after a replica has rejected a request, if a view or the shard map has changed.
     #[boxed]
-    pub(in crate::coordinator) async fn redirect(&self, place: &Place, row: &[u8], answer: &Answer) -> Option<Place> {
+    pub(in crate::coordinator) async fn redirect(&self, place: &Place, row: &[u8], reply: &CallReply) -> Option<Place> {
         let Some(id) = shard_of_row(row) else {
             return self.moved(place);
         };
@@ -175,7 +175,7 @@ impl Coordinator {
             }
             self.read_shard_map(id).await.ok()?;
         }
-        if let Answer::Resharded { bucket, version, .. } = *answer
+        if let CallReply::Resharded { bucket, version, .. } = *reply
             && bucket == id
         {
             self.refresh_shard_map(bucket, version).await;
@@ -195,7 +195,7 @@ impl Coordinator {
         member: NodeId,
         lane: Lane,
         call: Call,
-    ) -> Boxed<'static, Answered> {
+    ) -> Boxed<'static, ReplyWithBody> {
         let Some(route) = &place.route else {
             return self.call(member, lane, place.envelope(call), Payload::Nothing);
         };
@@ -209,9 +209,9 @@ impl Coordinator {
     }
 }
 
-/// Whether an answer may call for [`Coordinator::redirect`].
-pub(in crate::coordinator) fn is_redirection(answer: &Answer) -> bool {
-    matches!(answer, Answer::Refused(_) | Answer::Resharded { .. })
+/// Whether a reply may call for [`Coordinator::redirect`].
+pub(in crate::coordinator) fn is_redirection(reply: &CallReply) -> bool {
+    matches!(reply, CallReply::Refused(_) | CallReply::Resharded { .. })
 }
 
 /// Addresses a client's request to a shard. Maintenance requests already have the keys under which rows are stored.

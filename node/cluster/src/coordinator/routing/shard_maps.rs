@@ -78,7 +78,7 @@ impl Coordinator {
     pub(in crate::coordinator) async fn refresh_shard_map(&self, bucket: BucketId, version: u64) {
         let is_stale = || self.shard_maps.get(bucket).is_none_or(|map| map.version() < version);
         let refresh = async {
-            let _turn = self.shard_maps.refreshing.lock().await;
+            let _guard = self.shard_maps.refreshing.lock().await;
             if is_stale()
                 && let Err(error) = self.read_shard_map(bucket).await
             {

@@ -1,4 +1,5 @@
-//! Conditional writes of rows. One that loses to a rival begins again after a pause ([`crate::coordinator::quorum::retry`]).
+//! Conditional writes of rows. A write that loses to a competing one retries after a backoff
+//! ([`crate::coordinator::quorum::retry`]).
 
 use std::ops::ControlFlow;
 use std::sync::{Arc, OnceLock};
@@ -17,27 +18,28 @@ use super::operations::ClusterError;
 use crate::coordinator::routing::place::Target;
 use crate::coordinator::{Contention, Coordinator};
 
-/// The result of a guarded change.
+/// The result of a compare-and-swap.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Swapped {
-    /// The guard held, and this is there now.
+    /// The condition held, and the row now has this value.
     Written(Accepted<Row>),
-    /// The guard did not hold of this.
+    /// The condition did not hold for this value.
     Refused(Option<Accepted<Row>>),
 }
 
 impl Coordinator {
-    /// A guarded change, in two round trips.
+    /// Runs a compare-and-swap, in two round trips.
     #[boxed]
     pub async fn swap(&self, target: &Target, op: OpId, swap: Swap, until_us: u64) -> Result<Swapped, ClusterError> {
         let limit = Duration::from_millis(self.limits.request_deadline_ms);
-        let turn = self.env.timeout(limit, self.turns.take(&target.address.key)).await;
-        let _turn = turn.map_err(|_| ClusterError::Unreached)?;
+        let key_lock = self.env.timeout(limit, self.key_locks.take(&target.address.key)).await;
+        let _key_lock = key_lock.map_err(|_| ClusterError::Unreached)?;
         self.swap_when(target, op, until_us, async { Ok(swap) }).await
     }
 
-    /// A guarded change of which `decided` will tell; promises are asked for meanwhile. It takes no turn: who holds one
-    /// row's turn while waiting for another row may wait for itself.
+    /// Runs a compare-and-swap whose change `decided` supplies while the promises are being collected.
+    ///
+    /// It does not take the key's lock, because a caller that holds the lock of another key could deadlock with itself.
     pub async fn swap_when<E: From<ClusterError>>(
         &self,
         target: &Target,
@@ -47,20 +49,20 @@ impl Coordinator {
     ) -> Result<Swapped, E> {
         self.check_clock().await?;
         let place = self.place_at(&target.address);
-        let change = Later::default();
-        let attempt: Conditional<Row, Later, NodeRules> =
+        let change = DeferredSwap::default();
+        let attempt: Conditional<Row, DeferredSwap, NodeRules> =
             Conditional::new(place.sets.clone(), op, change.clone(), until_us);
         let (first, mut failure) = (self.stamp(Stamp::ZERO), None);
         let ready = async {
             match decided.await {
-                Ok(swap) => change.tell(swap),
+                Ok(swap) => change.set(swap),
                 Err(error) => {
                     failure = Some(error);
                     ControlFlow::Break(())
                 }
             }
         };
-        let ended = self
+        let result = self
             .run_when(target, place, attempt, first, Contention::Expected, ready)
             .await;
         if let Some(error) = failure {
@@ -68,12 +70,12 @@ impl Coordinator {
         }
         let is_object = target.address.versioned_key().is_some() && target.gate.is_some();
         // A closed gate rejects promises, and so does a versioned gate for an object's row.
-        let rejects_promises = ended.gate == Gate::Closed || (is_object && ended.gate.is_versioned());
-        match ended.outcome {
-            ConditionalOutcome::Written(_) if is_object && ended.gate.invalidates_unversioned_swap::<NodeRules>() => {
+        let rejects_promises = result.gate == Gate::Closed || (is_object && result.gate.is_versioned());
+        match result.outcome {
+            ConditionalOutcome::Written(_) if is_object && result.gate.invalidates_unversioned_swap::<NodeRules>() => {
                 Err(ClusterError::Unknown.into())
             }
-            ConditionalOutcome::Refused(_) if is_object && ended.gate.invalidates_unversioned_read::<NodeRules>() => {
+            ConditionalOutcome::Refused(_) if is_object && result.gate.invalidates_unversioned_read::<NodeRules>() => {
                 Err(ClusterError::Gated.into())
             }
             ConditionalOutcome::Written(accepted) => {
@@ -85,21 +87,21 @@ impl Coordinator {
             }
             ConditionalOutcome::Refused(accepted) => Ok(Swapped::Refused(accepted)),
             ConditionalOutcome::Gated => Err(ClusterError::Gated.into()),
-            ConditionalOutcome::Unknown if ended.full => Err(ClusterError::Full.into()),
+            ConditionalOutcome::Unknown if result.full => Err(ClusterError::Full.into()),
             ConditionalOutcome::Unknown => Err(ClusterError::Unknown.into()),
             ConditionalOutcome::Unreached if rejects_promises => Err(ClusterError::Gated.into()),
-            ConditionalOutcome::Unreached if ended.full => Err(ClusterError::Full.into()),
+            ConditionalOutcome::Unreached if result.full => Err(ClusterError::Full.into()),
             ConditionalOutcome::Unreached => Err(ClusterError::Unreached.into()),
         }
     }
 }
 
-/// A guarded change that is told while its promises are on their way. The driver lets no promise through before that.
+/// A change that is supplied while promises are in flight. The driver holds back all promises until then.
 #[derive(Clone, Default)]
-struct Later(Arc<OnceLock<Swap>>);
+struct DeferredSwap(Arc<OnceLock<Swap>>);
 
-impl Later {
-    fn tell(&self, swap: Swap) -> ControlFlow<()> {
+impl DeferredSwap {
+    fn set(&self, swap: Swap) -> ControlFlow<()> {
         match self.0.set(swap) {
             Ok(()) => ControlFlow::Continue(()),
             Err(_) => ControlFlow::Break(()),
@@ -107,13 +109,13 @@ impl Later {
     }
 }
 
-impl Change<Row> for Later {
+impl Change<Row> for DeferredSwap {
     fn decide(&self, current: Option<&Accepted<Row>>) -> Decision<Row> {
         self.0.get().map_or(Decision::Refuse, |swap| swap.decide(current))
     }
 }
 
-impl Guarded for Later {
+impl Guarded for DeferredSwap {
     fn swap(&self) -> Option<&Swap> {
         self.0.get()
     }

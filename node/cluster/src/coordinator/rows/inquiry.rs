@@ -2,9 +2,9 @@
 
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
-use trellis_spec::block::{Finding, Inquiry, Names};
+use trellis_spec::block::{Finding, Inquiry, RefersToBlocks};
 use trellis_spec::gate::Gate;
-use trellis_spec::listing::Counted;
+use trellis_spec::listing::ReplyFilter;
 use trellis_spec::recovery::must_search_versions;
 use trellis_spec::register::Fetch;
 use trellis_spec::row::{Address, Row, VersionId, VersionedKey, successor};
@@ -15,22 +15,30 @@ use trellis_spec::version::attempts::must_read_log;
 
 use super::operations::ClusterError;
 use crate::coordinator::routing::place::Target;
-use crate::coordinator::{Contention, Coordinator, Ended};
+use crate::coordinator::{AttemptResult, Contention, Coordinator};
 use crate::replica::summary::Span;
 
 impl Coordinator {
-    /// Is a version dead, that is named by the row `owner` and was to be proposed until `until_us`?
+    /// Determines whether a version is dead. `owner` is the row that would refer to it, and `until_us` is the deadline
+    /// for proposing it.
     pub async fn inquire(&self, owner: &Address, version: VersionId, until_us: u64) -> Finding<Row> {
-        self.inquire_among(owner, version, until_us, Contention::Expected).await
+        self.inquire_with_contention(owner, version, until_us, Contention::Expected)
+            .await
     }
 
-    /// The same for work in the background: nobody can say while a client changes the row.
-    pub(crate) async fn inquire_aside(&self, owner: &Address, version: VersionId, until_us: u64) -> Finding<Row> {
-        self.inquire_among(owner, version, until_us, Contention::GivesWay).await
+    /// Like [`Self::inquire`], for background work. It returns no verdict while a client is changing the row.
+    pub(crate) async fn inquire_in_background(
+        &self,
+        owner: &Address,
+        version: VersionId,
+        until_us: u64,
+    ) -> Finding<Row> {
+        self.inquire_with_contention(owner, version, until_us, Contention::Yielding)
+            .await
     }
 
     #[boxed]
-    async fn inquire_among(
+    async fn inquire_with_contention(
         &self,
         owner: &Address,
         version: VersionId,
@@ -38,7 +46,7 @@ impl Coordinator {
         contention: Contention,
     ) -> Finding<Row> {
         let recovery = self.recovery.now();
-        let Ended { outcome, gate, .. } = self.inquire_row(owner, version, until_us, contention).await;
+        let AttemptResult { outcome, gate, .. } = self.inquire_row(owner, version, until_us, contention).await;
         let Some(key) = owner.versioned_key().filter(|_| matches!(outcome, Finding::Dead(_))) else {
             return outcome;
         };
@@ -76,7 +84,7 @@ impl Coordinator {
                 gate: None,
             };
             loop {
-                let page = self.list_as_it_is(&span, Counted::All).await?.page;
+                let page = self.list_as_it_is(&span, ReplyFilter::All).await?.page;
                 if page.live().any(|(_, row)| row.names(object)) {
                     return Ok(true);
                 }
@@ -95,20 +103,20 @@ impl Coordinator {
         version: VersionId,
         until_us: u64,
         contention: Contention,
-    ) -> Ended<Finding<Row>> {
+    ) -> AttemptResult<Finding<Row>> {
         let recovery = self.recovery.now();
         if !recovery.allows_deletion::<NodeRules>() {
             // The inquiry itself would write a tombstone, possibly to a shard that does not own the key.
             let (outcome, gate, full) = (Finding::Unreached, Gate::default(), false);
-            return Ended { outcome, gate, full };
+            return AttemptResult { outcome, gate, full };
         }
         let place = self.place_at(owner);
         let inquiry: Inquiry<Row, NodeRules> = Inquiry::new(place.sets.clone(), owner.clone(), version, until_us);
         let target = Target::of(owner.clone());
-        let mut ended = self.run(&target, place, inquiry, Stamp::ZERO, contention).await;
+        let mut result = self.run(&target, place, inquiry, Stamp::ZERO, contention).await;
         if !recovery.proves_absence::<NodeRules>(self.recovery.now()) {
-            ended.outcome = Finding::Unreached;
+            result.outcome = Finding::Unreached;
         }
-        ended
+        result
     }
 }

@@ -1,5 +1,5 @@
-//! The coordinator's side of [local reads](trellis_spec::local): requests for reports, confirmations, and the detection of a
-//! lost quorum.
+//! The coordinator's side of [local reads](trellis_spec::local): requests for reports, confirmations, and the detection
+//! of a lost quorum.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -9,22 +9,22 @@ use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_link::{Lane, SINCE_LOCAL_READS};
 use trellis_spec::local::{Mode, Report, Request, Response};
-use trellis_spec::peer::{Answer, Call};
+use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::{NodeId, Verdict, Vote};
 use trellis_spec::register::Fetch;
 use trellis_spec::row::{Address, Row};
 use trellis_spec::stamp::Stamp;
 
 use crate::coordinator::Coordinator;
-use crate::coordinator::quorum::poll::Told;
+use crate::coordinator::quorum::poll::Replies;
 use crate::coordinator::routing::place::{Place, Target};
 
 /// How long a request waits for a connection to a replica that has not failed before, until it counts as unreachable.
-const CONNECT_WITHIN: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often a request that waits for a quorum checks the connections.
-const CHECK_EVERY: Duration = Duration::from_millis(100);
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a replica may take to respond if there is no quorum to fall back to.
-const LAST_RESORT_WITHIN: Duration = Duration::from_secs(1);
+const LAST_RESORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The replicas that a message about a local read is sent to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,8 +44,8 @@ pub struct LocalRow {
 }
 
 impl Coordinator {
-    /// Reads a row from a single replica. Returns `None` unless a report meets the mode's guarantee. `legacy_mode` applies
-    /// instead to the null version of a key that has no current row.
+    /// Reads a row from a single replica. Returns `None` unless a report meets the mode's guarantee. `legacy_mode`
+    /// applies instead to the null version of a key that has no current row.
     pub async fn read_local(
         &self,
         target: &Target,
@@ -84,7 +84,7 @@ impl Coordinator {
                 let round_trip = self.round_trip_to(*nodes.first()?).unwrap_or_default();
                 Duration::from_millis(self.limits.patience_ms).max(round_trip * 2)
             }
-            Replicas::Connected => LAST_RESORT_WITHIN,
+            Replicas::Connected => LAST_RESORT_TIMEOUT,
         };
         let call = Call::Local(Request::Read {
             key: target.address.key.clone(),
@@ -92,19 +92,22 @@ impl Coordinator {
             fetch,
             max_stale_ms,
         });
-        let read = |answer| {
-            let Answer::Local(Response::Report { report, is_legacy }) = answer else {
+        let read = |reply| {
+            let CallReply::Local(Response::Report { report, is_legacy }) = reply else {
                 return None;
             };
             Some(LocalRow { report, is_legacy }).filter(is_usable)
         };
-        let asked = nodes.into_iter().map(|node| (node, call.clone()));
-        let is_enough = |told: &Told<LocalRow>| !told.is_empty();
-        let told = self.poll(&place, Lane::Control, asked, within, read, is_enough).await;
-        told.into_values().next()
+        let requests = nodes.into_iter().map(|node| (node, call.clone()));
+        let is_enough = |replies: &Replies<LocalRow>| !replies.is_empty();
+        let replies = self
+            .poll(&place, Lane::Control, requests, within, read, is_enough)
+            .await;
+        replies.into_values().next()
     }
 
-    /// Tells replicas that a majority has accepted this ballot, without waiting. A lost confirmation costs one quorum read.
+    /// Notifies replicas that a majority has accepted this ballot, without waiting. A lost confirmation costs one
+    /// quorum read.
     pub fn confirm(&self, address: &Address, ballot: Stamp, replicas: Replicas) {
         let place = self.place_at(address);
         let confirm = |node| {
@@ -126,7 +129,7 @@ impl Coordinator {
     fn local_replicas(&self, place: &Place, replicas: Replicas) -> Vec<NodeId> {
         let mut nodes = self.nearest_first(place.sets.members());
         nodes.retain(|node| {
-            !place.is_joint() && self.is_connected(*node) && self.calls.speaks(*node, SINCE_LOCAL_READS)
+            !place.is_joint() && self.is_connected(*node) && self.calls.supports(*node, SINCE_LOCAL_READS)
         });
         if replicas == Replicas::Nearest {
             nodes.truncate(1);
@@ -138,8 +141,8 @@ impl Coordinator {
         node == self.me() || self.round_trip_to(node).is_some()
     }
 
-    /// Runs `quorum`, an operation on this row, and tries `offline` if no quorum can be reached. That is usually known from the
-    /// connections, long before the operation's deadline.
+    /// Runs `quorum`, an operation on this row, and tries `offline` if no quorum can be reached. That is usually known
+    /// from the connections, long before the operation's deadline.
     pub async fn or_offline<T>(
         &self,
         address: &Address,
@@ -151,7 +154,7 @@ impl Coordinator {
         let result = tokio::select! {
             biased;
             result = &mut quorum => Some(result),
-            () = self.lose_quorum(address) => None,
+            () = self.until_quorum_lost(address) => None,
         };
         match result {
             Some(result) if !is_unreached(&result) => result,
@@ -163,14 +166,14 @@ impl Coordinator {
     }
 
     /// Returns when too few replicas of the row are connected. Idle nodes of a large cluster connect only on demand.
-    async fn lose_quorum(&self, address: &Address) {
+    async fn until_quorum_lost(&self, address: &Address) {
         let started = self.env.clock.monotonic();
         loop {
-            let (place, away) = (self.place_at(address), self.replica.repairs().contact.away(|_| true));
-            let has_waited = self.env.clock.monotonic().saturating_sub(started) >= CONNECT_WITHIN;
+            let (place, unreachable) = (self.place_at(address), self.replica.repairs().contact.away(|_| true));
+            let has_waited = self.env.clock.monotonic().saturating_sub(started) >= CONNECT_TIMEOUT;
             let vote = |member| {
                 let node = place.node_of(member);
-                match !self.is_connected(node) && (has_waited || away.contains(&node)) {
+                match !self.is_connected(node) && (has_waited || unreachable.contains(&node)) {
                     true => Vote::No,
                     false => Vote::Open,
                 }
@@ -178,7 +181,7 @@ impl Coordinator {
             if place.sets.verdict(vote) == Verdict::Impossible {
                 return;
             }
-            self.env.clock.sleep(CHECK_EVERY).await;
+            self.env.clock.sleep(CHECK_INTERVAL).await;
         }
     }
 }

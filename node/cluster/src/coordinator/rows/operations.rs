@@ -7,7 +7,7 @@ use trellis_env::seeded::{NodeFlaw, NodeRules, lacks};
 use trellis_link::Lane;
 use trellis_spec::gate::Gate;
 use trellis_spec::layout::Partition;
-use trellis_spec::peer::{Answer, Call};
+use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::{Verdict, Vote};
 use trellis_spec::register::{
     Accepted, Content, Fetch, OpId, Read, ReadOutcome, Reply, Request, Write, WriteMode, WriteOutcome,
@@ -15,25 +15,25 @@ use trellis_spec::register::{
 use trellis_spec::row::{Row, gate_of};
 use trellis_spec::stamp::Stamp;
 
-use crate::coordinator::quorum::poll::Told;
+use crate::coordinator::quorum::poll::Replies;
 use crate::coordinator::routing::place::{Place, Spread, Subject, Target};
-use crate::coordinator::{Contention, Coordinator, Ended};
+use crate::coordinator::{AttemptResult, Contention, Coordinator};
 
-/// Replicas are asked what became of a write for this part of the time that tombstones live: the row may be deleted as soon
-/// as it is written, replicas honour orders to forget after half the time by their clocks, which differ.
-const SHARE_OF_TOMBSTONE_AGE: u64 = 4;
+/// Replicas can reveal the outcome of a write only for the tombstone age divided by this. The row may be deleted as
+/// soon as it is written, and replicas accept a purge after half the age by their own clocks, which may be skewed.
+const TOMBSTONE_AGE_DIVISOR: u64 = 4;
 
-/// Why an operation on rows was not completed.
+/// Why an operation on rows failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ClusterError {
-    /// Too few replicas answered in time. Nothing was written.
+    /// Too few replicas responded in time. Nothing was written.
     #[error("too few replicas responded in time")]
     Unreached,
     /// The write may take effect at any time, or never.
     #[error("the outcome of the write is unknown")]
     Unknown,
-    /// The bucket's gate is closed. Replicas that have not closed it yet may hold the value; nobody will see it any more if
-    /// the bucket goes.
+    /// The bucket's gate is closed. Replicas whose gate is still open may hold the value, but it is never visible if
+    /// the deletion of the bucket succeeds.
     #[error("the bucket is being deleted")]
     Gated,
     /// Too many disks are full. Nothing was acknowledged.
@@ -44,12 +44,12 @@ pub enum ClusterError {
     Clock,
 }
 
-/// What a read found.
+/// The result of a read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Found {
-    /// The newest value; a tombstone where one was deleted, nothing where none ever was.
+    /// The newest value: a tombstone if the row was deleted, or `None` if it is absent.
     pub accepted: Option<Accepted<Row>>,
-    /// Whether some replica's gate is closed: then the bucket may be gone.
+    /// The gate as the replicas reported it. If it is closed, the bucket may have been deleted.
     pub gate: Gate,
 }
 
@@ -59,7 +59,7 @@ impl Found {
         self.accepted.as_ref()?.content.live()
     }
 
-    /// The live value, taken out.
+    /// Converts the result into its live value.
     pub fn into_live(self) -> Option<Row> {
         match self.accepted?.content {
             Content::Value(row) => Some(row),
@@ -86,15 +86,15 @@ impl Coordinator {
         self.replica.is_sole_replica(self.place_at(&target.address).partition) && self.is_corrupt_here(target)
     }
 
-    /// A read that waits for every replica, and brings the newest value that any of them holds to all.
+    /// A read that waits for every replica, and writes the newest value back to all of them.
     pub async fn read_from_all(&self, target: &Target) -> Result<Found, ClusterError> {
-        let place = self.place_row(&target.address.placement, &target.address.key, Spread::Everybody);
+        let place = self.place_row(&target.address.placement, &target.address.key, Spread::AllReplicas);
         self.read_at(place, target.into(), Fetch::Head).await
     }
 
-    /// The same for a row that this node stores in a partition.
-    pub(crate) async fn bring_to_all(&self, partition: Partition, stored: &[u8]) -> Result<Found, ClusterError> {
-        let (place, key) = self.place_stored(partition, stored, Spread::Everybody);
+    /// Like [`Self::read_from_all`], for a row that this node stores in a partition.
+    pub(crate) async fn write_back_to_all(&self, partition: Partition, stored: &[u8]) -> Result<Found, ClusterError> {
+        let (place, key) = self.place_stored(partition, stored, Spread::AllReplicas);
         let gate = gate_of(&key);
         let row = Subject {
             key: &key,
@@ -103,11 +103,12 @@ impl Coordinator {
         self.read_at(place, row, Fetch::Head).await
     }
 
-    /// May anybody have been shown something of this row that has this stamp or a later one? A value that was shown is
-    /// on a majority, or something newer is. Nothing is brought anywhere and no gate is asked: for rows whose bucket is
-    /// gone.
+    /// Whether any read may have returned a value of this row with the stamp `from` or a later one.
+    ///
+    /// If a value was returned, a majority holds it or a newer one. This method writes nothing back and ignores the
+    /// gate, so it works for the rows of a deleted bucket.
     pub async fn may_have_shown(&self, target: &Target, from: Stamp) -> bool {
-        let known_for_us = self.limits.tombstone_age_us() / SHARE_OF_TOMBSTONE_AGE;
+        let known_for_us = self.limits.tombstone_age_us() / TOMBSTONE_AGE_DIVISOR;
         if self.env.clock.wall_us().saturating_sub(from.time) > known_for_us {
             return true;
         }
@@ -117,9 +118,9 @@ impl Coordinator {
             gate: None,
             request: Request::Read(Fetch::Head),
         };
-        let asked = place.sets.members().into_iter().map(|node| (node, read()));
-        let is_older = |answer| {
-            if let Answer::Row { reply, .. } = answer
+        let requests = place.sets.members().into_iter().map(|node| (node, read()));
+        let is_older = |call_reply| {
+            if let CallReply::Row { reply, .. } = call_reply
                 && let Reply::Row { accepted, .. } = reply
             {
                 Some(accepted.is_none_or(|held| held.ballot < from))
@@ -127,9 +128,9 @@ impl Coordinator {
                 None
             }
         };
-        let have_only_older = |told: &Told<bool>| {
+        let have_only_older = |replies: &Replies<bool>| {
             let vote = |node| {
-                if told.get(&node) == Some(&true) {
+                if replies.get(&node) == Some(&true) {
                     Vote::Yes
                 } else {
                     Vote::Open
@@ -138,33 +139,33 @@ impl Coordinator {
             place.sets.verdict(vote) == Verdict::Reached
         };
         let limit = Duration::from_millis(self.limits.request_deadline_ms);
-        let is_enough = |told: &Told<bool>| told.values().any(|older| !older) || have_only_older(told);
-        let told = self
-            .poll(&place, Lane::Control, asked, limit, is_older, is_enough)
+        let is_enough = |replies: &Replies<bool>| replies.values().any(|older| !older) || have_only_older(replies);
+        let replies = self
+            .poll(&place, Lane::Control, requests, limit, is_older, is_enough)
             .await;
-        !have_only_older(&told)
+        !have_only_older(&replies)
     }
 
     #[boxed]
     async fn read_at<'a>(&'a self, place: Place, row: Subject<'a>, fetch: Fetch) -> Result<Found, ClusterError> {
         let attempt: Read<Row, NodeRules> = Read::new(place.sets.clone(), fetch);
-        let ended = self.run(row, place, attempt, Stamp::ZERO, Contention::Expected).await;
-        match ended.outcome {
+        let result = self.run(row, place, attempt, Stamp::ZERO, Contention::Expected).await;
+        match result.outcome {
             ReadOutcome::Found(accepted) => Ok(Found {
                 accepted,
-                gate: ended.gate,
+                gate: result.gate,
             }),
             ReadOutcome::Gated => Err(ClusterError::Gated),
-            ReadOutcome::Unreached if ended.full => Err(ClusterError::Full),
+            ReadOutcome::Unreached if result.full => Err(ClusterError::Full),
             ReadOutcome::Unreached if lacks(NodeFlaw::UnreachedIsAbsent) => Ok(Found {
                 accepted: None,
-                gate: ended.gate,
+                gate: result.gate,
             }),
             ReadOutcome::Unreached => Err(ClusterError::Unreached),
         }
     }
 
-    /// An unconditional write, in one round trip. No stamp after `until_us` carries it.
+    /// An unconditional write, in one round trip. It uses no stamp later than `until_us`.
     pub async fn write(
         &self,
         target: &Target,
@@ -182,11 +183,12 @@ impl Coordinator {
             content,
             until_us,
         );
-        let ended = self.run(target, place, attempt, first, Contention::Unlikely).await;
-        written(&ended)
+        let result = self.run(target, place, attempt, first, Contention::Unlikely).await;
+        written(&result)
     }
 
-    /// A write under a stamp that was agreed on elsewhere, never under another: a newer value stays.
+    /// Writes under a stamp that was agreed on elsewhere. It never retries under another stamp, so a newer value is
+    /// preserved.
     #[boxed]
     pub async fn write_under(
         &self,
@@ -198,16 +200,16 @@ impl Coordinator {
         self.check_clock().await?;
         let place = self.place_at(&target.address);
         let attempt: Write<Row, NodeRules> = Write::new(WriteMode::Strict, place.sets.clone(), op, content, stamp.time);
-        let ended = self.run(target, place, attempt, stamp, Contention::Unlikely).await;
-        written(&ended)
+        let result = self.run(target, place, attempt, stamp, Contention::Unlikely).await;
+        written(&result)
     }
 }
 
-fn written(ended: &Ended<WriteOutcome>) -> Result<Stamp, ClusterError> {
-    match ended.outcome {
+fn written(result: &AttemptResult<WriteOutcome>) -> Result<Stamp, ClusterError> {
+    match result.outcome {
         WriteOutcome::Written(stamp) => Ok(stamp),
         WriteOutcome::Gated => Err(ClusterError::Gated),
-        WriteOutcome::Unknown if ended.full => Err(ClusterError::Full),
+        WriteOutcome::Unknown if result.full => Err(ClusterError::Full),
         WriteOutcome::Unknown if lacks(NodeFlaw::UnknownIsDone) => Ok(Stamp::ZERO),
         WriteOutcome::Unknown => Err(ClusterError::Unknown),
     }

@@ -1,4 +1,5 @@
-//! Operations on the rows that background workers find in this node's replicas. The keys of such rows can have a shard's ID.
+//! Operations on the rows that background workers find in this node's replicas. The keys of such rows can have a
+//! shard's ID.
 
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_link::Lane;
 use trellis_spec::layout::Partition;
-use trellis_spec::peer::{Answer, Call};
+use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::NodeId;
 use trellis_spec::register::{Accepted, Cell, Content, Fetch, Reply, Request, Settle, SettleOutcome};
 use trellis_spec::row::{Address, Blob, BlockName, Row, RowKey, gate_of};
@@ -19,7 +20,8 @@ use crate::coordinator::routing::place::{Place, Spread, Subject};
 use crate::coordinator::{Contention, Coordinator};
 
 impl Coordinator {
-    /// This node's fence for the shard of a stored row. Without it, requests for the row are rejected by the other replicas.
+    /// This node's fence for the shard of a stored row. Without it, requests for the row are rejected by the other
+    /// replicas.
     pub(crate) fn local_fence(&self, partition: Partition, stored: &[u8]) -> Option<Fence> {
         shard::shard_of_row(stored)?;
         self.replica.fence_of_row(self.replica.epoch(partition)?, stored).ok()?
@@ -83,8 +85,8 @@ impl Coordinator {
             self.call_member(&place, member, Lane::Bulk, Call::Row { key, gate, request })
         };
         let mut calls: FuturesUnordered<_> = place.sets.members().into_iter().map(fetch).collect();
-        while let Some((answer, _)) = self.env.timeout(limit, calls.next()).await.ok()? {
-            if let Answer::Row { reply, .. } = answer
+        while let Some((call_reply, _)) = self.env.timeout(limit, calls.next()).await.ok()? {
+            if let CallReply::Row { reply, .. } = call_reply
                 && let Reply::Row { accepted: Some(held) } = reply
                 && let Content::Value(mut row) = held.content
                 && let Some(body) = row.detach().filter(|body| BlockName::of(body) == digest)
@@ -117,16 +119,16 @@ impl Coordinator {
                 gate: None,
                 request: Request::Read(Fetch::Full),
             };
-            let (answer, _) = send(read).await.ok()?;
-            if let Answer::Row { reply, .. } = answer {
+            let (call_reply, _) = send(read).await.ok()?;
+            if let CallReply::Row { reply, .. } = call_reply {
                 let Reply::Row { accepted } = reply else { return None };
                 return accepted;
-            } else if !matches!(answer, Answer::Resharded { .. }) {
+            } else if !matches!(call_reply, CallReply::Resharded { .. }) {
                 return None;
             }
         }
         let fetch = Call::Move(shard::Request::Fetch(vec![stored.clone()]));
-        let (Answer::Move(shard::Response::Rows(mut rows)), _) = send(fetch).await.ok()? else {
+        let (CallReply::Move(shard::Response::Rows(mut rows)), _) = send(fetch).await.ok()? else {
             return None;
         };
         rows.pop()?

@@ -26,7 +26,8 @@ const SPARE_OFFSETS: [u64; 4] = [2, 4, 8, 32];
 pub enum LogUse {
     /// The object is new, and no other coordinator knows it.
     New,
-    /// The object is that of a multipart upload. Only one coordinator may complete it, so the log must still be as it was read.
+    /// The object is that of a multipart upload. Only one coordinator may complete it, so the log must still be as it
+    /// was read.
     Exclusive(Option<Accepted<Row>>),
     /// The object's body belongs to this version.
     Shared(VersionId),
@@ -54,8 +55,8 @@ pub struct AttemptLogs {
     pub has_lost_source: bool,
 }
 
-/// What the attempts in a log have achieved.
-pub enum Examined {
+/// The outcome of the attempts in a log.
+pub enum LogVerdict {
     /// This version stores the object.
     Stored(Version<Object>),
     /// No attempt stores the object, and none can any more.
@@ -94,8 +95,9 @@ impl AttemptLogs {
 
     /// Returns a stamp above `above` that is in all logs.
     ///
-    /// A stamp is old by the time it has been recorded, so a steady stream of small writes to the key would reject every attempt.
-    /// A retry therefore also records spare stamps in the near future, and uses the first one that has not passed.
+    /// A stamp is old by the time it has been recorded, so a steady stream of small writes to the key would reject
+    /// every attempt. A retry therefore also records spare stamps in the near future, and uses the first one that has
+    /// not passed.
     #[boxed]
     pub(in crate::coordinator) async fn next_stamp(
         &mut self,
@@ -162,8 +164,8 @@ impl AttemptLogs {
                 }
             }
         }
-        let took = coordinator.env.clock.monotonic().saturating_sub(started);
-        self.append_us = Some(u64::try_from(took.as_micros()).unwrap_or(0).max(1000));
+        let elapsed = coordinator.env.clock.monotonic().saturating_sub(started);
+        self.append_us = Some(u64::try_from(elapsed.as_micros()).unwrap_or(0).max(1000));
         Ok(())
     }
 }
@@ -200,7 +202,7 @@ impl Log {
                         })
                     })
                 }
-                // The caller may hold the turn of the current row.
+                // The caller may hold the key lock of the current row.
                 false => coordinator.swap_when(&row, op, until_us, async { Ok(swap) }).await,
             };
             match appended {
@@ -230,10 +232,10 @@ impl Log {
 }
 
 impl Coordinator {
-    /// Decides the attempts of the log at `address`, newest first, until one turns out to store the object. An attempt that is
-    /// still in flight is rejected from then on.
+    /// Decides the attempts of the log at `address`, newest first, until one turns out to store the object. An attempt
+    /// that is still in flight is rejected from then on.
     #[boxed]
-    pub async fn examine_attempts(&self, address: &Address, log: &AttemptLog, contention: Contention) -> Examined {
+    pub async fn examine_attempts(&self, address: &Address, log: &AttemptLog, contention: Contention) -> LogVerdict {
         let mut proofs = Vec::new();
         for inquiry in log.inquiries::<NodeRules>(address).into_iter().rev() {
             let held = match self
@@ -246,21 +248,22 @@ impl Coordinator {
                     continue;
                 }
                 Finding::Alive(held) => held,
-                Finding::Unreached => return Examined::Undecided,
+                Finding::Unreached => return LogVerdict::Undecided,
             };
             return match held.content.live().cloned().and_then(version_of) {
-                Some(version) if version.is_live() => Examined::Stored(version),
+                Some(version) if version.is_live() => LogVerdict::Stored(version),
                 Some(pending) => {
                     self.decide_pending(address, pending.stamp).await;
-                    Examined::Undecided
+                    LogVerdict::Undecided
                 }
-                None => Examined::Undecided,
+                None => LogVerdict::Undecided,
             };
         }
-        Examined::Dead(proofs)
+        LogVerdict::Dead(proofs)
     }
 
-    /// Activates or aborts a pending version. Only a listing would do so otherwise, unless the version is the newest one.
+    /// Activates or aborts a pending version. Only a listing would do so otherwise, unless the version is the newest
+    /// one.
     async fn decide_pending(&self, log: &Address, stamp: Stamp) {
         let Some(key) = log.versioned_key() else { return };
         let gate = GateState::default();

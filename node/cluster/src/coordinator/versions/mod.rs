@@ -12,24 +12,24 @@ use trellis_env::{Boxed, boxed};
 use trellis_link::Lane;
 use trellis_spec::gate::{Gate, GateState};
 use trellis_spec::machine::Machine;
-use trellis_spec::peer::{Answer, Call};
+use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::{NodeId, Verdict, Vote};
 use trellis_spec::register::{Accepted, Audience, Content, Fetch, OpId, Reply, Request as RowRequest};
 use trellis_spec::row::{Object, ObjectChange, VersionedKey};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::version::{self, Input, Operation, Request, Response, RowId, Step, VersionId};
 
+use super::quorum::replies::{ReplyTracker, proposes};
 use super::quorum::retry::Tries;
-use super::quorum::trouble::{Trouble, proposes};
 use super::routing::place::{Place, Spread};
 use super::routing::route::is_redirection;
 use super::rows::operations::ClusterError;
 use super::versions::attempt_log::AttemptLogs;
-use super::{Contention, Coordinator, Heard};
+use super::{Contention, Coordinator, RoundReply};
 
 /// An operation on a key of a versioned bucket.
 pub type KeyCommand = version::Command<Object, ObjectChange>;
-/// Its result.
+/// The outcome of a [`KeyCommand`].
 pub type KeyOutcome = version::Outcome<Object>;
 
 /// A key of a versioned bucket, and the bucket's gate as this node knows it.
@@ -62,7 +62,7 @@ impl Default for KeyOptions<'_> {
     }
 }
 
-/// The end of an operation.
+/// The result of an operation.
 pub struct KeyResult {
     /// Never `Gated`, `Unknown` or `Unavailable`, which are errors.
     pub outcome: Result<KeyOutcome, ClusterError>,
@@ -84,8 +84,8 @@ struct Driver<'a> {
     operation: Operation<Object, ObjectChange, NodeRules>,
     place: Place,
     contention: Contention,
-    calls: FuturesUnordered<Boxed<'static, Heard>>,
-    trouble: Trouble,
+    calls: FuturesUnordered<Boxed<'static, RoundReply>>,
+    tracker: ReplyTracker,
     stamp: Stamp,
     /// Why a stamp could not be supplied.
     failure: Option<ClusterError>,
@@ -115,15 +115,19 @@ impl Coordinator {
             return failed(error);
         }
         let limit = Duration::from_millis(self.limits.request_deadline_ms);
-        let _turn = match contended_row {
-            Some(row) => match self.env.timeout(limit, self.turns.take(&target.key.row(row).key)).await {
-                Ok(turn) => Some(turn),
+        let _key_lock = match contended_row {
+            Some(row) => match self
+                .env
+                .timeout(limit, self.key_locks.take(&target.key.row(row).key))
+                .await
+            {
+                Ok(key_lock) => Some(key_lock),
                 Err(_) => return failed(ClusterError::Unreached),
             },
             None => None,
         };
         let spread = match options.needs_all_replicas {
-            true => Spread::Everybody,
+            true => Spread::AllReplicas,
             false => Spread::Majorities,
         };
         let place = self.place_key(target.key.bucket, &target.key.key, spread);
@@ -138,7 +142,7 @@ impl Coordinator {
                 false => Contention::Expected,
             },
             calls: FuturesUnordered::new(),
-            trouble: Trouble::default(),
+            tracker: ReplyTracker::default(),
             stamp: Stamp::ZERO,
             failure: None,
             round: 0,
@@ -168,8 +172,8 @@ impl Coordinator {
                 target.gate,
                 Request::Row(RowId::Version(id), tombstone),
             );
-            let answered = self.call_member(&place, node, Lane::Control, Call::Key { key, gate, request });
-            let Ok((Answer::Key { response, .. }, _)) = self.env.timeout(limit, answered).await else {
+            let pending_reply = self.call_member(&place, node, Lane::Control, Call::Key { key, gate, request });
+            let Ok((CallReply::Key { response, .. }, _)) = self.env.timeout(limit, pending_reply).await else {
                 return false;
             };
             let Response::Version { reply, .. } = response else {
@@ -222,7 +226,7 @@ impl Driver<'_> {
     async fn run(mut self) -> KeyResult {
         let coordinator = self.coordinator;
         let mut deadline = coordinator.deadline();
-        let mut timeout = coordinator.patience(&self.place);
+        let mut timeout = coordinator.straggler_timer(&self.place);
         let mut tries = Tries::new(coordinator.env.clock.monotonic());
         let mut step = self.supply_stamp(Stamp::ZERO, true, Input::Start).await;
         let outcome = loop {
@@ -238,7 +242,7 @@ impl Driver<'_> {
                         step = self.operation.on(Input::Deadline);
                         continue;
                     }
-                    timeout = coordinator.patience(&self.place);
+                    timeout = coordinator.straggler_timer(&self.place);
                     self.send(round, audience, &request);
                     Step::Wait
                 }
@@ -256,14 +260,14 @@ impl Driver<'_> {
                 Step::Wait => tokio::select! {
                     biased;
                     () = &mut deadline => self.operation.on(Input::Deadline),
-                    Some(heard) = self.calls.next() => match is_redirection(&heard.2) {
-                        true => self.on_redirection(heard).await,
-                        false => self.on_answer(heard),
+                    Some(received) = self.calls.next() => match is_redirection(&received.2) {
+                        true => self.on_redirection(received).await,
+                        false => self.on_reply(received),
                     },
                     () = &mut timeout => {
-                        timeout = coordinator.patience(&self.place);
-                        let is_hopeless = self.trouble.is_hopeless(&self.place.sets);
-                        self.operation.on(if is_hopeless { Input::Deadline } else { Input::Timeout })
+                        timeout = coordinator.straggler_timer(&self.place);
+                        let is_quorum_impossible = self.tracker.is_quorum_impossible(&self.place.sets);
+                        self.operation.on(if is_quorum_impossible { Input::Deadline } else { Input::Timeout })
                     }
                 },
             };
@@ -297,7 +301,7 @@ impl Driver<'_> {
     fn send(&mut self, round: u32, audience: Audience, request: &Request<Object>) {
         let coordinator = self.coordinator;
         let is_proposal = matches!(request, Request::Row(_, request) if proposes(request));
-        self.trouble.next_round(round, is_proposal);
+        self.tracker.next_round(round, is_proposal);
         self.round = round;
         self.current.clear();
         let (nodes, with_body) = coordinator.recipients(&self.place, audience);
@@ -309,24 +313,25 @@ impl Driver<'_> {
                 Request::Row(..) | Request::Scan(_) => request.clone(),
             };
             let (key, gate) = (self.target.key.clone(), self.target.gate);
-            let answered = coordinator.call_member(&self.place, node, Lane::Control, Call::Key { key, gate, request });
+            let pending_reply =
+                coordinator.call_member(&self.place, node, Lane::Control, Call::Key { key, gate, request });
             self.calls
-                .push(Box::pin(async move { (round, node, answered.await.0) }));
+                .push(Box::pin(async move { (round, node, pending_reply.await.0) }));
         }
     }
 
-    async fn on_redirection(&mut self, heard: Heard) -> Step<Object> {
+    async fn on_redirection(&mut self, received: RoundReply) -> Step<Object> {
         let row = self.target.key.row(RowId::Current).key;
-        let Some(moved) = self.coordinator.redirect(&self.place, &row, &heard.2).await else {
-            return self.on_answer(heard);
+        let Some(moved) = self.coordinator.redirect(&self.place, &row, &received.2).await else {
+            return self.on_reply(received);
         };
         self.place = moved;
         self.operation.on(Input::View(self.place.sets.clone()))
     }
 
-    fn on_answer(&mut self, (round, node, answer): Heard) -> Step<Object> {
-        let is_reply = self.trouble.note(round, node, &answer);
-        if is_reply && let Answer::Key { response, .. } = answer {
+    fn on_reply(&mut self, (round, node, call_reply): RoundReply) -> Step<Object> {
+        let is_reply = self.tracker.record(round, node, &call_reply);
+        if is_reply && let CallReply::Key { response, .. } = call_reply {
             if let Response::Current { reply, .. } | Response::Version { reply, .. } = &response {
                 self.coordinator.observe(reply);
             }
@@ -334,7 +339,7 @@ impl Driver<'_> {
                 self.current.extend(current_in(&response).map(|row| (node, row)));
             }
             self.operation.on(Input::Response(round, node, response))
-        } else if self.trouble.is_over(&self.place.sets) {
+        } else if self.tracker.should_give_up(&self.place.sets) {
             self.operation.on_abstention()
         } else {
             Step::Wait
@@ -352,11 +357,13 @@ impl Driver<'_> {
 
     fn finish(self, outcome: KeyOutcome) -> KeyResult {
         let chosen = self.chosen();
-        let (is_gated, has_proposed) = (self.trouble.is_gated, self.trouble.has_proposed());
-        let ended = self.coordinator.end(outcome, self.trouble, &self.place, self.calls);
-        let outcome = match ended.outcome {
+        let (is_gated, has_proposed) = (self.tracker.is_gated, self.tracker.has_proposed());
+        let result = self
+            .coordinator
+            .finish_attempt(outcome, self.tracker, &self.place, self.calls);
+        let outcome = match result.outcome {
             KeyOutcome::Gated => Err(ClusterError::Gated),
-            KeyOutcome::Unknown | KeyOutcome::Unavailable if ended.full => Err(ClusterError::Full),
+            KeyOutcome::Unknown | KeyOutcome::Unavailable if result.full => Err(ClusterError::Full),
             KeyOutcome::Unknown if has_proposed => Err(ClusterError::Unknown),
             KeyOutcome::Unknown | KeyOutcome::Unavailable if is_gated => Err(ClusterError::Gated),
             KeyOutcome::Unknown | KeyOutcome::Unavailable => Err(self.failure.unwrap_or(ClusterError::Unreached)),
@@ -372,7 +379,7 @@ impl Driver<'_> {
         };
         KeyResult {
             outcome,
-            gate: ended.gate,
+            gate: result.gate,
             stamp: self.stamp,
             rejected: self.operation.rejected_attempts().to_vec(),
             chosen,

@@ -7,9 +7,9 @@ use trellis_spec::register::{Accepted, Cell};
 use trellis_spec::row::{Address, Row, RowKey, VersionedKey};
 use trellis_spec::version::attempts::AttemptLog;
 
-use super::{AT_A_TIME, Collector, DOUBT, deleted_with_bucket, has_passed};
-use crate::blocks::keeper::KeeperError;
-use crate::coordinator::versions::attempt_log::Examined;
+use super::{CONCURRENCY, Collector, LIVE_SAMPLE_RATIO, deleted_with_bucket, has_passed};
+use crate::blocks::block_store::BlockStoreError;
+use crate::coordinator::versions::attempt_log::LogVerdict;
 use crate::coordinator::{Contention, Coordinator};
 
 impl Collector {
@@ -18,7 +18,7 @@ impl Collector {
         &mut self,
         partition: Partition,
         rows: Vec<(RowKey, Cell<Row>)>,
-    ) -> Result<(), KeeperError> {
+    ) -> Result<(), BlockStoreError> {
         let mut candidates = Vec::new();
         for (row, cell) in rows {
             let row = self.coordinator.logical_key(partition, &row);
@@ -35,20 +35,20 @@ impl Collector {
         }
         let (count, coordinator) = (candidates.len() as u64, &*self.coordinator);
         let removals = stream::iter(candidates).map(|(address, held)| remove_if_unused(coordinator, address, held));
-        let removals = removals.buffer_unordered(AT_A_TIME);
+        let removals = removals.buffer_unordered(CONCURRENCY);
         let removed = removals.fold(0, async |sum, removed| sum + u64::from(removed)).await;
         self.collected.rows += removed;
-        self.rest(removed).await;
-        self.stroll(count - removed).await;
+        self.throttle_removals(removed).await;
+        self.throttle_live_checks(count - removed).await;
         Ok(())
     }
 
-    /// Whether the log's writer has finished, and no local row stores its object. A local row can be stale, so some other logs
-    /// are examined as well.
-    fn may_be_unused(&self, address: &Address, log: &AttemptLog, written_us: u64) -> Result<bool, KeeperError> {
+    /// Whether the log's writer has finished, and no local row stores its object. A local row can be stale, so some
+    /// other logs are examined as well.
+    fn may_be_unused(&self, address: &Address, log: &AttemptLog, written_us: u64) -> Result<bool, BlockStoreError> {
         let deadline_us = self.coordinator.limits.request_deadline_ms.saturating_mul(1000);
         let inquiries = log.inquiries::<NodeRules>(address);
-        // The stamp of an attempt can be far in the future, and so can that of the log. Such a stamp says nothing about its age.
+        // The stamps of an attempt and of the log can be far in the future, and then do not indicate an age.
         let is_finished = |until: u64| {
             let mut times = [until, written_us].into_iter();
             let started_us = times.find(|time| !self.coordinator.is_far_ahead(*time));
@@ -58,8 +58,8 @@ impl Collector {
             return Ok(false);
         }
         for inquiry in inquiries.into_iter().rev() {
-            if self.names_here(&(inquiry.row, log.object))? {
-                return Ok(self.coordinator.env.random_u64().is_multiple_of(DOUBT));
+            if self.is_referenced_locally(&(inquiry.row, log.object))? {
+                return Ok(self.coordinator.env.random_u64().is_multiple_of(LIVE_SAMPLE_RATIO));
             }
         }
         Ok(true)
@@ -71,11 +71,11 @@ async fn remove_if_unused(coordinator: &Coordinator, address: Address, held: Acc
     let Some(log) = held.content.live().and_then(Row::attempt_log) else {
         return false;
     };
-    let proofs = match coordinator.examine_attempts(&address, log, Contention::GivesWay).await {
-        Examined::Stored(_) => return false,
-        Examined::Dead(proofs) => proofs,
+    let proofs = match coordinator.examine_attempts(&address, log, Contention::Yielding).await {
+        LogVerdict::Stored(_) => return false,
+        LogVerdict::Dead(proofs) => proofs,
         // The version rows of a deleted bucket may never be decided.
-        Examined::Undecided => {
+        LogVerdict::Undecided => {
             let mut proofs = Vec::new();
             for inquiry in log.inquiries::<NodeRules>(&address) {
                 match deleted_with_bucket(coordinator, &inquiry.row, log.object).await {

@@ -1,17 +1,18 @@
-//! Garbage whose deadline is far in the future, because a clock was wrong or its row has a ballot from the future.
+//! Garbage whose deadline is far in the future, because of clock skew or because its row has a ballot from the future.
 //!
-//! No clock reaches such a deadline for years. A write had the time between its row's ballot and its deadline, so the collector
-//! waits that long on the monotonic clock instead. This only decides when an inquiry is worth trying, and a restart starts over.
+//! No clock reaches such a deadline for years. A write had the time between its row's ballot and its deadline, so the
+//! collector waits that long on the monotonic clock instead. This only decides when an inquiry is worth trying, and a
+//! restart starts over.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use trellis_spec::block::Names;
+use trellis_spec::block::RefersToBlocks;
 use trellis_spec::register::Fetch;
 use trellis_spec::row::VersionId;
 
-use super::{Collector, DOUBT, Version};
-use crate::blocks::keeper::KeeperError;
+use super::{Collector, LIVE_SAMPLE_RATIO, Version};
+use crate::blocks::block_store::BlockStoreError;
 use crate::coordinator::routing::place::Target;
 
 /// The maximum number of versions that wait at once. It limits the memory to a few megabytes.
@@ -43,18 +44,23 @@ impl FutureGarbage {
 }
 
 impl Collector {
-    /// Whether the deadline of a version is far in the future, and its write has had all its time.
-    pub(super) async fn has_outwaited(&mut self, version: &Version, until_us: u64) -> Result<bool, KeeperError> {
+    /// Whether the deadline of a version is far in the future, and the time allowed for its write has elapsed.
+    pub(super) async fn has_write_time_elapsed(
+        &mut self,
+        version: &Version,
+        until_us: u64,
+    ) -> Result<bool, BlockStoreError> {
         if !self.coordinator.is_far_ahead(until_us) {
             return Ok(false);
         }
         if !self.future.is_waiting(version.1) {
-            let seems_live = self.names_here(version)? && !self.coordinator.env.random_u64().is_multiple_of(DOUBT);
+            let seems_live = self.is_referenced_locally(version)?
+                && !self.coordinator.env.random_u64().is_multiple_of(LIVE_SAMPLE_RATIO);
             if seems_live || self.future.versions.len() >= WAITING_MAX {
                 return Ok(false);
             }
         }
-        self.stroll(1).await;
+        self.throttle_live_checks(1).await;
         let found = self.coordinator.read(&Target::of(version.0.clone()), Fetch::Head).await;
         let Some(row) = found.ok().and_then(|found| found.accepted) else {
             return Ok(false);

@@ -1,27 +1,27 @@
-//! The collector of one node: gives the space of what is dead back.
+//! The garbage collector of one node: reclaims the space of dead object versions.
 //!
-//! It walks, round after round and at a limited pace, over what this node has on disk, so that nothing need be remembered
-//! to find what is left to do. Three walks make a round:
+//! Each round scans this node's disk at a limited rate, so the collector needs no persistent queue. A round has three
+//! scans:
 //!
-//! - *Rows.* The row of a part, or of a page of a manifest, whose version is dead becomes a tombstone ([`rows`]). So does the
-//!   attempt log of a deleted version ([`attempt_logs`]).
-//! - *References.* A reference whose version is dead is dropped here. Every node asks for its own references: nothing
-//!   need be told to others, and a node that was away catches up by itself.
-//! - *Marks.* The data of a block that had no reference for `collect_grace_ms` are deleted.
+//! - *Rows.* A part or a manifest page whose version is dead is replaced by a tombstone (`rows`). So is the attempt log
+//!   of a deleted version (`attempt_logs`).
+//! - *References.* A local reference whose version is dead is dropped. Every node checks its own references, so no
+//!   notifications are needed, and a node that was offline catches up automatically.
+//! - *Marks.* The data of a block that has had no reference for `collect_grace_ms` is deleted.
 //!
-//! Clients go first, but not forever: where a round finds more that is dead than the one before, the next one hurries. And
-//! where the disk has no room for what they write, there are no pauses ([`pace`]).
+//! Client requests have priority, but if a round finds more garbage than the previous one, the next round runs faster.
+//! If the disk is full, the collector is not throttled ([`rate_limit`]).
 //!
-//! What is dead is decided by [`Inquiry`](trellis_spec::block::Inquiry), or by the row of a deleted bucket.
-//! All else here only chooses whom to ask about: nobody whose time to be
-//! proposed is not over, and seldom one that this node's own row still names. A row that missed a deletion names it for
-//! long, so some of those are asked about too.
+//! Only an [`Inquiry`](trellis_spec::block::Inquiry), or the row of a deleted bucket, proves a version dead. This
+//! module only selects the versions to check. It skips those that can still be proposed, and most of those that the
+//! local row refers to. A sample of the latter is checked anyway, because a replica that missed a deletion can keep the
+//! old row for a long time.
 
 mod attempt_logs;
 mod future;
-pub mod pace;
+pub mod rate_limit;
 mod rows;
-pub mod unread;
+pub mod unreadable;
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -31,45 +31,45 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
-use trellis_spec::block::{Dead, Dropped, Finding, Names};
+use trellis_spec::block::{Dead, DropOutcome, Finding, RefersToBlocks};
 use trellis_spec::layout::Partition;
 use trellis_spec::register::{Cell, Fetch, OpId};
 use trellis_spec::row::{Address, BlockReference, Row, VersionId, bucket_of};
 
 use super::missing::record_before_drop;
-use crate::blocks::keeper::{Deleted, Keeper, KeeperError};
-use crate::blocks::references::Marked;
+use crate::blocks::block_store::{BlockStore, BlockStoreError, DeleteOutcome};
+use crate::blocks::references::MarkedBlock;
 use crate::common::amount::Amount;
 use crate::coordinator::Coordinator;
 use crate::coordinator::routing::place::Target;
-use crate::inventory::returning;
+use crate::inventory::reclaimable;
 use crate::inventory::workers::Worker;
 use future::FutureGarbage;
-use pace::Pace;
-use unread::Unread;
+use rate_limit::Speed;
+use unreadable::UnreadableSince;
 
-/// Rows of one step of a walk.
+/// The number of rows in one page of a scan.
 const STEP_ROWS: usize = 256;
-/// Findings that are remembered: the blocks of one object share theirs.
-const FINDINGS_MAX: usize = 4096;
-/// Versions that are asked about at a time, and blocks that are deleted at a time.
-const AT_A_TIME: usize = 16;
-/// One in so many versions that this node's own row names is asked about all the same.
-const DOUBT: u64 = 16;
+/// The maximum number of cached inquiry results. All blocks of an object share one result.
+const VERDICTS_MAX: usize = 4096;
+/// The number of concurrent inquiries, and of concurrent block deletions.
+const CONCURRENCY: usize = 16;
+/// One in this many versions that the local row refers to is checked anyway.
+const LIVE_SAMPLE_RATIO: u64 = 16;
 
-/// What a round did.
+/// The garbage that one round removed.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub struct Collected {
-    /// Rows of parts and manifests that became tombstones.
+pub struct CollectionCounts {
+    /// The number of rows of parts, manifests, annotations and attempt logs that were replaced by tombstones.
     pub rows: u64,
-    /// References dropped.
+    /// The number of references that were dropped.
     pub references: u64,
-    /// Blocks deleted.
+    /// The number of blocks that were deleted.
     pub blocks: u64,
 }
 
-impl From<Collected> for Amount {
-    fn from(collected: Collected) -> Self {
+impl From<CollectionCounts> for Amount {
+    fn from(collected: CollectionCounts) -> Self {
         Amount {
             rows: collected.rows.saturating_add(collected.references),
             blocks: collected.blocks,
@@ -78,63 +78,63 @@ impl From<Collected> for Amount {
     }
 }
 
-/// What a row names.
+/// An object version, and the row that owns it.
 pub type Version = (Address, VersionId);
 
-/// See the module.
+/// The background worker that reclaims the blocks and auxiliary rows of deleted and overwritten objects.
 pub struct Collector {
     coordinator: Arc<Coordinator>,
-    /// What is known of versions, for the length of a round; nothing: not that they are dead.
+    /// The versions that this round has considered. `None` if a version is not proven dead.
     known: BTreeMap<Version, Option<Dead>>,
-    /// Since when versions are known to be dead whose rows are not gone yet, in monotonic time.
+    /// The monotonic time at which each version was found dead, until its rows are deleted.
     dead_since: BTreeMap<VersionId, Duration>,
-    unread: Unread,
+    unreadable: UnreadableSince,
     future: FutureGarbage,
-    /// What is not gone at the end of the round.
-    found: returning::Findings,
-    collected: Collected,
-    /// How long the round took.
+    /// The garbage that cannot be deleted yet in this round.
+    found: reclaimable::ReclaimableBlocks,
+    collected: CollectionCounts,
+    /// The duration of the last round.
     took: Duration,
-    pace: Pace,
+    speed: Speed,
 }
 
 impl Collector {
-    /// The collector of the coordinator's node.
+    /// Creates the collector of the coordinator's node.
     pub fn new(coordinator: Arc<Coordinator>) -> Self {
         Collector {
             coordinator,
             known: BTreeMap::new(),
             dead_since: BTreeMap::new(),
-            unread: Unread::default(),
+            unreadable: UnreadableSince::default(),
             future: FutureGarbage::default(),
-            found: returning::Findings::default(),
-            collected: Collected::default(),
+            found: reclaimable::ReclaimableBlocks::default(),
+            collected: CollectionCounts::default(),
             took: Duration::ZERO,
-            pace: Pace::Gentle(1),
+            speed: Speed::Throttled(1),
         }
     }
 
-    /// Goes round after round forever.
+    /// Runs rounds forever.
     pub async fn run(self) {
         self.run_reporting(|_| {}).await;
     }
 
     /// Like [`Collector::run`], and passes the result of each round to `report`.
-    pub async fn run_reporting(mut self, report: impl Fn(Collected)) {
+    pub async fn run_reporting(mut self, report: impl Fn(CollectionCounts)) {
         loop {
             self.pause().await;
             self.coordinator.pause_until_reconciled(Worker::Collector).await;
             let collected = self.round().await;
             report(collected);
-            if collected != Collected::default() {
+            if collected != CollectionCounts::default() {
                 tracing::info!(?collected, "garbage collection round finished");
             }
         }
     }
 
-    /// One round; what it did, also when it ended early.
+    /// Runs one round. Returns the garbage that it removed, even if it ended early.
     #[boxed]
-    pub async fn round(&mut self) -> Collected {
+    pub async fn round(&mut self) -> CollectionCounts {
         let before = std::mem::take(&mut self.collected);
         self.known.clear();
         let coordinator = self.coordinator.clone();
@@ -143,9 +143,9 @@ impl Collector {
             return self.collected;
         }
         workers.begin(env, Worker::Collector, 0);
-        let began = env.clock.monotonic();
-        if self.keeper().is_short_of_room() {
-            self.pace = Pace::Urgent;
+        let started = env.clock.monotonic();
+        if self.block_store().is_low_on_space() {
+            self.speed = Speed::Urgent;
         }
         if let Err(error) = self.walk_all().await {
             tracing::warn!(%error, "garbage collection round failed");
@@ -153,13 +153,13 @@ impl Collector {
         }
         workers.did(Worker::Collector, self.collected.into());
         workers.end(env, Worker::Collector);
-        self.took = env.clock.monotonic().saturating_sub(began);
-        let is_short_of_room = self.keeper().is_short_of_room();
-        self.pace = self.pace.next(is_short_of_room, before, self.collected);
+        self.took = env.clock.monotonic().saturating_sub(started);
+        let is_low_on_space = self.block_store().is_low_on_space();
+        self.speed = self.speed.next(is_low_on_space, before, self.collected);
         self.collected
     }
 
-    /// Drops what this node refers to of a version that somebody else proved dead, which is final; says how much.
+    /// Drops the local references of a version that the caller has proven dead, which is final. Returns their number.
     pub async fn take_over(&mut self, dead: Dead) -> u64 {
         let version = (dead.subject().owner.clone(), dead.subject().version);
         let before = self.collected.references;
@@ -170,10 +170,10 @@ impl Collector {
         self.collected.references - before
     }
 
-    async fn walk_all(&mut self) -> Result<(), KeeperError> {
-        self.found = returning::Findings::default();
-        if self.pace == Pace::Urgent {
-            // What frees room at once comes first.
+    async fn walk_all(&mut self) -> Result<(), BlockStoreError> {
+        self.found = reclaimable::ReclaimableBlocks::default();
+        if self.speed == Speed::Urgent {
+            // The scans that free space immediately run first.
             self.walk_marks().await?;
             self.walk_references().await?;
             self.walk_marks().await?;
@@ -183,106 +183,108 @@ impl Collector {
             self.walk_references().await?;
             self.walk_marks().await?;
         }
-        self.unread.end_round();
+        self.unreadable.end_round();
         self.future.end_round();
-        self.tell_what_returns().await;
+        self.publish_reclaimable().await;
         Ok(())
     }
 
-    async fn tell_what_returns(&mut self) {
+    async fn publish_reclaimable(&mut self) {
         let found = std::mem::take(&mut self.found);
-        let usual = self.keeper().usual_bytes(found.sample.clone()).await;
+        let usual = self.block_store().average_block_bytes(found.sample.clone()).await;
         let bytes = usual.unwrap_or(self.coordinator.limits.block_bytes as u64);
-        self.coordinator.replica.repairs().returning.set(found.sum(bytes));
+        self.coordinator.replica.repairs().reclaimable.set(found.sum(bytes));
     }
 
-    async fn walk_references(&mut self) -> Result<(), KeeperError> {
+    async fn walk_references(&mut self) -> Result<(), BlockStoreError> {
         let mut from = None;
         loop {
-            let stretch = self.keeper().references().walk(from, STEP_ROWS)?;
-            let versions = stretch.found.iter().map(|(_, reference)| version_of(reference));
-            self.find_out(versions).await?;
-            for (partition, reference) in stretch.found {
+            let page = self.block_store().references().walk(from, STEP_ROWS)?;
+            let versions = page.found.iter().map(|(_, reference)| version_of(reference));
+            self.check_versions(versions).await?;
+            for (partition, reference) in page.found {
                 self.consider(partition, reference).await?;
             }
-            match stretch.next {
+            match page.next {
                 Some(next) => from = Some(next),
                 None => break,
             }
-            self.rest(1).await;
+            self.throttle_removals(1).await;
         }
         self.found.end_block();
         Ok(())
     }
 
-    async fn consider(&mut self, partition: Partition, reference: BlockReference) -> Result<(), KeeperError> {
+    async fn consider(&mut self, partition: Partition, reference: BlockReference) -> Result<(), BlockStoreError> {
         let ((version, until), block) = (version_of(&reference), reference.block);
         let Some(dead) = self.known.get(&version).cloned().flatten() else {
-            let since_us = self.unread.since_us(&version);
-            let due_us = since_us.map(|since_us| self.over_us(until).max(since_us.saturating_add(self.grace_us())));
+            let since_us = self.unreadable.since_us(&version);
+            let due_us = since_us.map(|since_us| self.passed_us(until).max(since_us.saturating_add(self.grace_us())));
             self.found.refer(block, due_us);
             return Ok(());
         };
         let since_us = self
-            .unread
+            .unreadable
             .block_since_us(&version, block, self.coordinator.env.clock.wall_us());
         let dropped = self
-            .keeper()
+            .block_store()
             .drop_reference(partition, reference, dead, since_us)
             .await?;
-        self.unread.dropped(block, since_us, dropped);
-        self.collected.references += u64::from(dropped != Dropped::Kept);
+        self.unreadable.dropped(block, since_us, dropped);
+        self.collected.references += u64::from(dropped != DropOutcome::Kept);
         Ok(())
     }
 
-    /// Finds out what is to be known of these versions now, which were to be proposed until some moment. Each is asked about
-    /// at most once in a round.
-    async fn find_out(&mut self, versions: impl Iterator<Item = (Version, u64)>) -> Result<(), KeeperError> {
-        if self.known.len() >= FINDINGS_MAX {
+    /// Determines which of these versions are dead. Each comes with its proposal deadline, and is checked at most once
+    /// per round.
+    async fn check_versions(&mut self, versions: impl Iterator<Item = (Version, u64)>) -> Result<(), BlockStoreError> {
+        if self.known.len() >= VERDICTS_MAX {
             self.known.clear();
         }
-        let (mut asked, mut early, mut dead) = (Vec::new(), Vec::new(), 0);
+        let (mut candidates, mut early, mut dead) = (Vec::new(), Vec::new(), 0);
         for (version, until) in versions {
             if self.known.contains_key(&version) {
                 continue;
             }
             self.known.insert(version.clone(), None);
-            let is_noted = self.unread.meet(&version);
-            if !has_passed(&self.coordinator, until) && !self.has_outwaited(&version, until).await? {
-                if self.pace == Pace::Urgent && !is_noted && self.may_be_replaced(&version)? {
+            let is_tracked = self.unreadable.touch(&version);
+            if !has_passed(&self.coordinator, until) && !self.has_write_time_elapsed(&version, until).await? {
+                if self.speed == Speed::Urgent && !is_tracked && self.may_be_replaced(&version)? {
                     early.push(version);
                 }
                 continue;
             }
-            if self.names_here(&version)? && !self.coordinator.env.random_u64().is_multiple_of(DOUBT) {
+            if self.is_referenced_locally(&version)?
+                && !self.coordinator.env.random_u64().is_multiple_of(LIVE_SAMPLE_RATIO)
+            {
                 continue;
             }
-            let replaced_by = self.unread.replaced_by(&version);
-            asked.push((version, until, replaced_by));
+            let replaced_by = self.unreadable.replaced_by(&version);
+            candidates.push((version, until, replaced_by));
         }
-        self.note_replaced(early).await;
-        let (count, coordinator) = (asked.len() as u64, &self.coordinator);
-        let inquiries = stream::iter(asked).map(|(version, until, replaced_by)| async move {
-            let mut found = coordinator.inquire_aside(&version.0, version.1, until).await;
+        self.record_replaced(early).await;
+        let (count, coordinator) = (candidates.len() as u64, &self.coordinator);
+        let inquiries = stream::iter(candidates).map(|(version, until, replaced_by)| async move {
+            let mut found = coordinator.inquire_in_background(&version.0, version.1, until).await;
             if matches!(found, Finding::Dead(_)) && record_before_drop(coordinator, &version.0, until).await.is_err() {
                 found = Finding::Unreached;
             }
-            let may_be_as_noted = match (&found, replaced_by) {
-                (Finding::Dead(_), Some(op)) => instead_of(coordinator, &version).await.is_of(op),
+            let is_record_valid = match (&found, replaced_by) {
+                (Finding::Dead(_), Some(op)) => read_replacement(coordinator, &version).await.is_by(op),
                 (Finding::Dead(_) | Finding::Alive(_) | Finding::Unreached, _) => true,
             };
-            (version, found, may_be_as_noted)
+            (version, found, is_record_valid)
         });
-        let mut inquiries = pin!(inquiries.buffer_unordered(AT_A_TIME));
-        while let Some((version, found, may_be_as_noted)) = inquiries.next().await {
-            if !may_be_as_noted {
-                // It was there again meanwhile, or something else was: who knows when it was read last?
-                self.unread.forget(&version);
+        let mut inquiries = pin!(inquiries.buffer_unordered(CONCURRENCY));
+        while let Some((version, found, is_record_valid)) = inquiries.next().await {
+            if !is_record_valid {
+                // The row has changed since the replacement was seen, so the version may have been readable again.
+                self.unreadable.remove(&version);
             }
             let proof = match found {
                 Finding::Dead(proof) => Some(proof),
                 Finding::Alive(_) => None,
-                // Where the gate is closed for good, the row may never tell.
+                // An inquiry may never finish behind a permanently closed gate.
                 Finding::Unreached => deleted_with_bucket(coordinator, &version.0, version.1).await,
             };
             if let Some(proof) = proof {
@@ -290,32 +292,32 @@ impl Collector {
                 dead += 1;
             }
         }
-        self.rest(dead).await;
-        self.stroll(count - dead).await;
+        self.throttle_removals(dead).await;
+        self.throttle_live_checks(count - dead).await;
         Ok(())
     }
 
-    /// The time of these versions is not over, so that nothing proves them dead yet, but the grace of their downloads may
-    /// pass meanwhile.
-    async fn note_replaced(&mut self, versions: Vec<Version>) {
+    /// Records which of these versions have been replaced. They cannot be proven dead before their deadline, but the
+    /// grace period for downloads can already start.
+    async fn record_replaced(&mut self, versions: Vec<Version>) {
         let coordinator = self.coordinator.clone();
-        let looks = stream::iter(versions).map(|version| async {
-            let instead = instead_of(&coordinator, &version).await;
-            (version, instead)
+        let reads = stream::iter(versions).map(|version| async {
+            let replacement = read_replacement(&coordinator, &version).await;
+            (version, replacement)
         });
-        let mut looks = pin!(looks.buffer_unordered(AT_A_TIME));
-        while let Some((version, instead)) = looks.next().await {
+        let mut reads = pin!(reads.buffer_unordered(CONCURRENCY));
+        while let Some((version, replacement)) = reads.next().await {
             let now_us = coordinator.env.clock.wall_us();
-            match instead {
-                Instead::Of(op) => self.unread.note(version, Some(op), now_us),
-                Instead::Nothing(proof) => drop(self.known.insert(version, proof)),
+            match replacement {
+                Replacement::By(op) => self.unreadable.record(version, Some(op), now_us),
+                Replacement::NotSeen(proof) => drop(self.known.insert(version, proof)),
             }
         }
     }
 
-    /// Is there something else in this node's own row, or is the row elsewhere? Where nothing is, nothing was replaced: an
-    /// upload is under way or was cut short, of which there are many while the disk is full.
-    fn may_be_replaced(&self, (owner, version): &Version) -> Result<bool, KeeperError> {
+    /// Whether the local row holds another value, or this node is not a replica of the row. An absent row means that
+    /// the upload is in progress or was interrupted, which is common while the disk is full.
+    fn may_be_replaced(&self, (owner, version): &Version) -> Result<bool, BlockStoreError> {
         let Some(cell) = self.local_head(owner)? else {
             return Ok(true);
         };
@@ -323,69 +325,69 @@ impl Collector {
         Ok(accepted.is_some_and(|held| !held.content.live().is_some_and(|row| row.names(*version))))
     }
 
-    /// Does this node's own row name the version? That it does proves nothing, but is a reason to look elsewhere.
-    fn names_here(&self, (owner, version): &Version) -> Result<bool, KeeperError> {
+    /// Whether the local row refers to the version. This proves nothing, but makes the version unlikely to be garbage.
+    fn is_referenced_locally(&self, (owner, version): &Version) -> Result<bool, BlockStoreError> {
         let cell = self.local_head(owner)?.unwrap_or_default();
         let live = cell.accepted.as_ref().and_then(|accepted| accepted.content.live());
         Ok(live.is_some_and(|row| row.names(*version)))
     }
 
     /// This node's copy of a row. A corrupt one is no evidence, and must not stop the round.
-    fn local_head(&self, owner: &Address) -> Result<Option<Cell<Row>>, KeeperError> {
+    fn local_head(&self, owner: &Address) -> Result<Option<Cell<Row>>, BlockStoreError> {
         match self.coordinator.local_row(owner, Fetch::Head) {
             Err(error) if error.is_corrupt() => Ok(None),
             loaded => Ok(loaded?),
         }
     }
 
-    async fn walk_marks(&mut self) -> Result<(), KeeperError> {
+    async fn walk_marks(&mut self) -> Result<(), BlockStoreError> {
         let grace_us = self.grace_us();
         self.found.begin_marks();
-        // The grace period of marks that a wrong clock has dated counts from when they were first found.
+        // The grace period of a mark with a future date counts from when the mark was first found.
         let (started, first_found) = (self.coordinator.env.clock.monotonic(), self.future.marks.take());
         let are_future_due = first_found.is_some_and(|found| started.saturating_sub(found) >= self.grace());
         let mut from = None;
         while self.coordinator.allows_deletion() {
-            let stretch = self.keeper().references().walk_marks(from, STEP_ROWS)?;
-            let due_us = |marked: &Marked| marked.mark.since_us.saturating_add(grace_us);
-            let is_future = |marked: &Marked| self.coordinator.is_far_ahead(marked.mark.since_us);
-            if !are_future_due && stretch.found.iter().any(is_future) {
+            let page = self.block_store().references().walk_marks(from, STEP_ROWS)?;
+            let due_us = |marked: &MarkedBlock| marked.mark.since_us.saturating_add(grace_us);
+            let is_future = |marked: &MarkedBlock| self.coordinator.is_far_ahead(marked.mark.since_us);
+            if !are_future_due && page.found.iter().any(is_future) {
                 self.future.marks = first_found.or(Some(started));
             }
             let now_us = self.coordinator.due_us();
-            let is_due = |marked: &Marked| due_us(marked) <= now_us || (are_future_due && is_future(marked));
-            let (due, early): (Vec<Marked>, Vec<Marked>) = stretch.found.into_iter().partition(is_due);
+            let is_due = |marked: &MarkedBlock| due_us(marked) <= now_us || (are_future_due && is_future(marked));
+            let (due, early): (Vec<MarkedBlock>, Vec<MarkedBlock>) = page.found.into_iter().partition(is_due);
             for marked in early {
                 self.found.mark(marked.block, due_us(&marked));
             }
-            let (count, keeper) = (due.len() as u64, self.keeper());
+            let (count, block_store) = (due.len() as u64, self.block_store());
             let deletions = stream::iter(due).map(|marked| {
                 let now_us = now_us.max(due_us(&marked));
-                keeper.delete(marked, now_us, grace_us)
+                block_store.delete(marked, now_us, grace_us)
             });
-            let mut deletions = pin!(deletions.buffer_unordered(AT_A_TIME));
+            let mut deletions = pin!(deletions.buffer_unordered(CONCURRENCY));
             while let Some(deleted) = deletions.next().await {
-                self.collected.blocks += u64::from(deleted? == Deleted::Done);
+                self.collected.blocks += u64::from(deleted? == DeleteOutcome::Done);
             }
-            match stretch.next {
+            match page.next {
                 Some(next) => from = Some(next),
                 None => return Ok(()),
             }
-            self.rest(1 + count).await;
+            self.throttle_removals(1 + count).await;
         }
         Ok(())
     }
 
-    /// When this time is past by every clock that may take part.
-    fn over_us(&self, until_us: u64) -> u64 {
+    /// The time at which a deadline has passed on every clock within the allowed skew.
+    fn passed_us(&self, until_us: u64) -> u64 {
         until_us.saturating_add(self.coordinator.limits.clock_skew_max_ms.saturating_mul(1000))
     }
 
-    /// How long downloads keep their data after nobody can begin another one.
+    /// The grace period: how long data is kept for downloads in progress after no new download can start.
     fn grace(&self) -> Duration {
         let limits = &self.coordinator.limits;
         let usual = Duration::from_millis(limits.collect_grace_ms);
-        match self.keeper().is_short_of_room() {
+        match self.block_store().is_low_on_space() {
             true => usual.min(Duration::from_millis(limits.collect_grace_full_ms)),
             false => usual,
         }
@@ -395,22 +397,22 @@ impl Collector {
         u64::try_from(self.grace().as_micros()).unwrap_or(u64::MAX)
     }
 
-    fn keeper(&self) -> Keeper {
-        self.coordinator.replica.keeper().clone()
+    fn block_store(&self) -> BlockStore {
+        self.coordinator.replica.block_store().clone()
     }
 }
 
-/// What a reader finds where a version was to be.
-enum Instead {
-    /// What this operation made: nobody begins to read the version any more, unless it is written again.
-    Of(OpId),
-    /// Nothing, the version itself, or nobody can say; with a proof that it is dead if it went with its bucket.
-    Nothing(Option<Dead>),
+/// Whether a quorum read shows that a version has been replaced.
+enum Replacement {
+    /// This operation replaced it. No new read of the version starts unless it is written again.
+    By(OpId),
+    /// The row is absent, still holds the version, or cannot be read. Contains a proof if the bucket has been deleted.
+    NotSeen(Option<Dead>),
 }
 
-impl Instead {
-    fn is_of(&self, op: OpId) -> bool {
-        matches!(self, Instead::Of(found) if *found == op)
+impl Replacement {
+    fn is_by(&self, op: OpId) -> bool {
+        matches!(self, Replacement::By(found) if *found == op)
     }
 }
 
@@ -424,12 +426,12 @@ fn has_passed(coordinator: &Coordinator, until_us: u64) -> bool {
     coordinator.due_us() > until_us.saturating_add(skew_us)
 }
 
-async fn instead_of(coordinator: &Coordinator, (owner, version): &Version) -> Instead {
+async fn read_replacement(coordinator: &Coordinator, (owner, version): &Version) -> Replacement {
     let found = coordinator.read(&Target::of(owner.clone()), Fetch::Head).await;
     match found.map(|found| found.accepted) {
-        Ok(Some(held)) if held.content.live().is_some_and(|row| row.names(*version)) => Instead::Nothing(None),
-        Ok(Some(held)) => Instead::Of(held.op),
-        Ok(None) | Err(_) => Instead::Nothing(deleted_with_bucket(coordinator, owner, *version).await),
+        Ok(Some(held)) if held.content.live().is_some_and(|row| row.names(*version)) => Replacement::NotSeen(None),
+        Ok(Some(held)) => Replacement::By(held.op),
+        Ok(None) | Err(_) => Replacement::NotSeen(deleted_with_bucket(coordinator, owner, *version).await),
     }
 }
 
@@ -439,7 +441,7 @@ pub async fn is_dead(coordinator: &Coordinator, reference: &BlockReference) -> b
         owner, version, until, ..
     } = reference;
     has_passed(coordinator, *until)
-        && match coordinator.inquire_aside(owner, *version, *until).await {
+        && match coordinator.inquire_in_background(owner, *version, *until).await {
             Finding::Dead(_) => true,
             Finding::Alive(_) => false,
             Finding::Unreached => deleted_with_bucket(coordinator, owner, *version).await.is_some(),

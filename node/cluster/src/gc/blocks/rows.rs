@@ -1,31 +1,33 @@
-//! The walk over rows that go with others: parts of uploads, pages of manifests, and annotations of objects.
+//! Collects the rows that depend on an object version: upload parts, manifest pages and annotations.
 //!
-//! They go with the version that needs them, but only `collect_grace_ms` after this node found it dead: a download may be
-//! reading them. Annotations go at once: they are read whole, and their blocks have a grace of their own. Since when it is dead is remembered in memory alone. A restart makes it later.
+//! They are deleted `collect_grace_ms` after this node found their version dead, because a download may still be
+//! reading them. Annotations are deleted immediately, because they are read in one step and their blocks have their own
+//! grace period. The time at which a version was found dead is kept only in memory, so a restart delays the deletion.
 
 use std::time::Duration;
 
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
-use trellis_spec::block::{UploadFate, proposed_until};
+use trellis_spec::block::{UploadVerdict, proposed_until};
 use trellis_spec::layout::Partition;
 use trellis_spec::register::{Content, Fetch, OpId};
 use trellis_spec::row::{Address, NeededBy, Row, RowKey, VersionId, successor};
-use trellis_spec::trace::{FateStep, Record};
+use trellis_spec::trace::{Record, UploadVerdictStep};
 
 use super::{Collector, STEP_ROWS, Version};
-use crate::blocks::keeper::KeeperError;
+use crate::blocks::block_store::BlockStoreError;
 use crate::coordinator::routing::place::Target;
 
 const ANNOTATIONS: &[u8] = b"a";
 const ATTEMPT_LOGS: &[u8] = b"l";
 /// The tables of attempt logs, parts, pages and annotations. The logs come first, because they can own the others.
 const TABLES: [&[u8]; 4] = [ATTEMPT_LOGS, b"p", b"m", ANNOTATIONS];
-/// Dead versions whose rows wait for their time; more have to wait until some of these are gone. Some megabytes.
+/// The maximum number of dead versions in their grace period; further ones wait for a free slot. It limits the memory
+/// to a few megabytes.
 const WAITING_MAX: usize = 1 << 18;
 
 impl Collector {
-    pub(super) async fn walk_rows(&mut self) -> Result<(), KeeperError> {
+    pub(super) async fn walk_rows(&mut self) -> Result<(), BlockStoreError> {
         let peer = &self.coordinator.layouts().now().peer;
         let (me, Some(layout)) = (peer.me, peer.knowledge.newest()) else {
             return Ok(());
@@ -37,25 +39,25 @@ impl Collector {
                 self.walk_table(partition, table, found_until).await?;
             }
         }
-        // What was due was seen in this round and is gone, or waits once more where that failed.
+        // The rows that were due have been deleted. Where that failed, the grace period starts again.
         self.dead_since.retain(|_, since| Some(*since) > found_until);
         Ok(())
     }
 
-    /// Rows go whose version was found dead by `found_until`.
+    /// Deletes the rows of a table whose version was found dead at or before `found_until`.
     #[boxed]
     async fn walk_table(
         &mut self,
         partition: Partition,
         table: &[u8],
         found_until: Option<Duration>,
-    ) -> Result<(), KeeperError> {
+    ) -> Result<(), BlockStoreError> {
         let replica = self.coordinator.replica.clone();
         let Some(epoch) = replica.epoch(partition) else {
             return Ok(());
         };
         let max_bytes = self.coordinator.limits.scan_max_bytes;
-        let end = successor(table).expect("a table's letter is below 0xff");
+        let end = successor(table).expect("a table's tag is below 0xff");
         let mut from = table.to_vec();
         loop {
             let mut range = replica.cells().scan_intact(epoch, &from, &end, STEP_ROWS, max_bytes)?;
@@ -74,27 +76,28 @@ impl Collector {
                 if let Some(part) = row.and_then(Row::part)
                     && let Some(address) = Address::of_key(key.clone())
                 {
-                    // Nobody reads its blocks but with the version that is dead.
+                    // The part's blocks are read only through the dead version.
                     let ago = self.coordinator.env.clock.monotonic().saturating_sub(since);
                     let ago_us = u64::try_from(ago.as_micros()).unwrap_or(u64::MAX);
                     let since_us = self.coordinator.env.clock.wall_us().saturating_sub(ago_us);
-                    self.unread.note((address, part.version), None, since_us);
+                    self.unreadable.record((address, part.version), None, since_us);
                 }
                 if Some(since) <= found_until || table == ANNOTATIONS {
-                    self.rest(1).await;
-                    self.bury(key).await;
+                    self.throttle_removals(1).await;
+                    self.delete_row(key).await;
                 }
             }
             match range.bound {
                 Some(bound) => from = bound,
                 None => return Ok(()),
             }
-            self.rest(1).await;
+            self.throttle_removals(1).await;
         }
     }
 
-    /// Since when the version is known to be dead that needs a row; nothing if it is not.
-    async fn dead_since(&mut self, needed_by: NeededBy) -> Result<Option<Duration>, KeeperError> {
+    /// When the version that needs a row was found dead. `None` if it is not known to be dead, or too many versions are
+    /// waiting.
+    async fn dead_since(&mut self, needed_by: NeededBy) -> Result<Option<Duration>, BlockStoreError> {
         let Some(version) = self.dead(needed_by).await? else {
             return Ok(None);
         };
@@ -106,7 +109,7 @@ impl Collector {
     }
 
     /// The version that needs a row, if it is dead.
-    async fn dead(&mut self, needed_by: NeededBy) -> Result<Option<VersionId>, KeeperError> {
+    async fn dead(&mut self, needed_by: NeededBy) -> Result<Option<VersionId>, BlockStoreError> {
         let version = match &needed_by {
             NeededBy::Version { row, version, .. } => (row.clone(), *version),
             NeededBy::Upload(upload) => match upload.uploaded_object() {
@@ -117,11 +120,11 @@ impl Collector {
         if !self.known.contains_key(&version) {
             let owners = match needed_by {
                 NeededBy::Version { row, until, .. } => Some((vec![row], until)),
-                NeededBy::Upload(upload) => self.upload_is_over(&upload).await,
+                NeededBy::Upload(upload) => self.finished_upload(&upload).await,
             };
             match owners {
-                Some((owners, until)) => self.find_out_in_all(&version, owners, until).await?,
-                // Of an upload that nobody ended.
+                Some((owners, until)) => self.check_all_owners(&version, owners, until).await?,
+                // The upload was neither completed nor aborted.
                 None => {
                     let dead = super::deleted_with_bucket(&self.coordinator, &version.0, version.1).await;
                     self.known.insert(version.clone(), dead);
@@ -131,16 +134,16 @@ impl Collector {
         Ok(matches!(self.known.get(&version), Some(Some(_))).then_some(version.1))
     }
 
-    /// Finds out whether `version` is dead in all `owners`, of which its own row is the last.
-    async fn find_out_in_all(
+    /// Determines whether `version` is dead in all `owners`, the last of which is its own row.
+    async fn check_all_owners(
         &mut self,
         version: &Version,
         owners: Vec<Address>,
         until: u64,
-    ) -> Result<(), KeeperError> {
+    ) -> Result<(), BlockStoreError> {
         for owner in owners {
             let owned = (owner, version.1);
-            self.find_out(std::iter::once((owned.clone(), until))).await?;
+            self.check_versions(std::iter::once((owned.clone(), until))).await?;
             if !matches!(self.known.get(&owned), Some(Some(_))) {
                 self.known.insert(version.clone(), None);
                 break;
@@ -149,9 +152,9 @@ impl Collector {
         Ok(())
     }
 
-    /// The owners of the upload's object and until when it may have been proposed, if no completion proposes it any more.
-    async fn upload_is_over(&self, upload: &Address) -> Option<(Vec<Address>, u64)> {
-        self.stroll(1).await;
+    /// The owners of the upload's object and its proposal deadline, if no further completion can propose it.
+    async fn finished_upload(&self, upload: &Address) -> Option<(Vec<Address>, u64)> {
+        self.throttle_live_checks(1).await;
         let found = self
             .coordinator
             .read(&Target::of(upload.clone()), Fetch::Head)
@@ -161,28 +164,28 @@ impl Collector {
         let fate = proposed_until::<NodeRules>(&row);
         let recorder = self.coordinator.replica.recorder();
         if let Some(recorder) = recorder.filter(|recorder| recorder.wants(&upload.key)) {
-            recorder.record(&Record::Fate(FateStep {
+            recorder.record(&Record::Fate(UploadVerdictStep {
                 key: upload.key.clone(),
                 upload: row.clone(),
                 fate,
             }));
         }
         match fate {
-            UploadFate::UpToObject(until) => Some((row.owners(upload), until)),
-            UploadFate::Kept => None,
+            UploadVerdict::UpToObject(until) => Some((row.owners(upload), until)),
+            UploadVerdict::Kept => None,
         }
     }
 
-    /// Makes a tombstone of a row. The blocks that it names follow in the walk over references.
-    async fn bury(&mut self, key: RowKey) {
+    /// Replaces a row with a tombstone. The scan of references then releases its blocks.
+    async fn delete_row(&mut self, key: RowKey) {
         let Some(address) = Address::of_key(key) else {
             return;
         };
         let op = OpId(self.coordinator.env.random_id());
-        let buried = self
+        let written = self
             .coordinator
             .write(&Target::of(address), op, Content::Tombstone, u64::MAX)
             .await;
-        self.collected.rows += u64::from(buried.is_ok());
+        self.collected.rows += u64::from(written.is_ok());
     }
 }

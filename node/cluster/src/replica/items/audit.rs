@@ -1,7 +1,7 @@
 //! The audit of a partition's items, which rebuilds lost item rows from their value rows and corrects the sums.
 //!
-//! It reads one page at a time while writes continue. The sums of the partition key and the bucket that it has only partly
-//! read are kept in memory, and include the changes to the items that it has passed.
+//! It reads one page at a time while writes continue. The sums of the partition key and the bucket that it has only
+//! partly read are kept in memory, and include the changes to the items that it has passed.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use trellis_env::tags::table::{BUCKET_ITEM_SUMS, PARTITION_KEY_SUMS};
 use trellis_spec::causal::{self, Dot, ItemChange, ItemRows, Offer, Request, Value};
 use trellis_spec::gate::Gate;
 use trellis_spec::row::{Blob, RowKey};
-use trellis_storage::{Batch, Change, Room};
+use trellis_storage::{Batch, Change, SpaceClass};
 
 use super::sums::{Sums, digest};
 use super::tables::Loaded;
@@ -18,7 +18,7 @@ use super::writer::{ItemWriter, sums_row};
 use crate::common::item_keys::{bucket_prefix_of, partition_prefix_of};
 use crate::common::keyspace::{CellsError, PREFIX_BYTES};
 use crate::replica::Replica;
-use crate::replica::fencing::{Refused, RequestContext};
+use crate::replica::fencing::{ReplicaError, RequestContext};
 use crate::wire::{decode, encode};
 
 /// The number of items in one step.
@@ -53,7 +53,7 @@ impl Audit {
 
 /// The result of one step of an audit.
 #[derive(Debug, Default)]
-pub struct Audited {
+pub struct AuditStep {
     /// The items that have lost a value row, which only another replica can supply.
     pub incomplete: Vec<RowKey>,
     /// Whether an item row or a sum was missing or wrong.
@@ -63,7 +63,7 @@ pub struct Audited {
 
 impl Replica {
     /// Audits the next page. `restart` abandons the audit in progress.
-    pub fn audit_items(&self, at: RequestContext, restart: bool) -> Result<Audited, Refused> {
+    pub fn audit_items(&self, at: RequestContext, restart: bool) -> Result<AuditStep, ReplicaError> {
         self.writing_items(at, |writer| {
             if restart {
                 writer.state.audit = Audit::default();
@@ -82,7 +82,7 @@ impl Replica {
         at: RequestContext,
         key: &RowKey,
         values: Vec<Value<Blob>>,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), ReplicaError> {
         self.writing_items(at, |writer| {
             let mut rows = writer.tables.rows_of(key)?;
             writer.tables.load_values(key, &mut rows, |_| true)?;
@@ -97,12 +97,12 @@ impl Replica {
                 }
             }
             writer.offer(key, &rows, values, false)?;
-            writer.forget(key, &unrecoverable)
+            writer.remove_lost_values(key, &unrecoverable)
         })
     }
 
     /// Replaces a corrupt row of the vector. Anti-entropy restores the dots that are not in memory either.
-    pub(crate) fn restore_vector(&self, at: RequestContext, stored: &[u8]) -> Result<(), Refused> {
+    pub(crate) fn restore_vector(&self, at: RequestContext, stored: &[u8]) -> Result<(), ReplicaError> {
         self.writing_items(at, |writer| {
             writer.rewrite_vector()?;
             match writer.tables.rows.get(stored) {
@@ -114,8 +114,8 @@ impl Replica {
 }
 
 impl ItemWriter<'_> {
-    fn audit_page(&mut self) -> Result<Audited, CellsError> {
-        let (from, mut audited) = (self.state.audit.next.clone(), Audited::default());
+    fn audit_page(&mut self) -> Result<AuditStep, CellsError> {
+        let (from, mut audited) = (self.state.audit.next.clone(), AuditStep::default());
         let mut page = self.tables.page(&from, None, STEP_ITEMS)?.value;
         for (key, loaded) in &page.items {
             if loaded.is_corrupt || !loaded.rows.lost().is_empty() {
@@ -131,8 +131,8 @@ impl ItemWriter<'_> {
                 audited.incomplete.push(key.clone());
             }
             let mut sums = loaded.sums;
-            // Otherwise a replica that never received a lost value could have the same digest. It would then skip the pages
-            // of a sync, which report the loss, and take the value for replaced.
+            // Otherwise a replica that never received a lost value could have the same digest. It would then skip the
+            // pages of a sync, which report the loss, and take the value for replaced.
             if !loaded.rows.lost().is_empty() {
                 sums.row_digest = sums
                     .row_digest
@@ -174,10 +174,10 @@ impl ItemWriter<'_> {
         Ok(changes)
     }
 
-    /// Removes every trace of values whose content is lost and that a quorum does not have, typically because their write
-    /// failed. Like any [lost](ItemRows::lost) dot, they then count as never received. Keeping them would block reads
-    /// whenever another replica is offline.
-    fn forget(&mut self, key: &RowKey, dots: &[Dot]) -> Result<(), CellsError> {
+    /// Removes every trace of values whose content is lost and that a quorum does not have, typically because their
+    /// write failed. Like any [lost](ItemRows::lost) dot, they then count as never received. Keeping them would block
+    /// reads whenever another replica is offline.
+    fn remove_lost_values(&mut self, key: &RowKey, dots: &[Dot]) -> Result<(), CellsError> {
         if dots.is_empty() {
             return Ok(());
         }
@@ -192,7 +192,7 @@ impl ItemWriter<'_> {
                 items,
                 ..Default::default()
             },
-            Room::Upkeep,
+            SpaceClass::Upkeep,
         )
     }
 
@@ -222,6 +222,6 @@ impl ItemWriter<'_> {
             let (item, put, delete) = Default::default();
             batch.items.push((key.clone(), ItemChange { item, put, delete }));
         }
-        self.commit(&batch, Room::Upkeep)
+        self.commit(&batch, SpaceClass::Upkeep)
     }
 }

@@ -1,4 +1,4 @@
-//! The bodies of [`Call::Items`](trellis_spec::peer::Call::Items) and its answer.
+//! The bodies of [`Call::Items`](trellis_spec::peer::Call::Items) and its reply.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +34,7 @@ pub(crate) enum ItemCall {
     WatchRange(ItemRange, Marker),
     /// Requests the totals of at most this many partition keys.
     Index(ItemRange, u32),
-    /// Asks whether a bucket has a live value.
+    /// Queries whether a bucket has a live value.
     Occupancy(BucketId),
     /// Requests the summary that starts a sync.
     Summary,

@@ -1,7 +1,7 @@
 //! The replica of K2V items. [`trellis_spec::causal`] has the rules; this module stores their results.
 //!
-//! Items have their own lock for each partition. A request passes epoch fencing and reads the gate under that lock, so a
-//! sync or an emptiness check that follows a change of view or gate sees every write that preceded it.
+//! Items have their own lock for each partition. A request passes epoch fencing and reads the gate under that lock, so
+//! a sync or an emptiness check that follows a change of view or gate sees every write that preceded it.
 
 mod audit;
 pub(crate) mod message;
@@ -25,16 +25,16 @@ use trellis_spec::causal::index::Occupancy;
 use trellis_spec::causal::{ItemRows, Request, Response};
 use trellis_spec::gate::{Gate, GateState};
 use trellis_spec::layout::Partition;
-use trellis_spec::peer::Answer;
+use trellis_spec::peer::CallReply;
 use trellis_spec::row::{Address, Blob, BucketId, RowKey};
-use trellis_storage::{Position, Room, Versioned};
+use trellis_storage::{Position, SpaceClass, Versioned};
 
-use super::fencing::{Refused, RequestContext};
-use super::{Answered, Replica};
+use super::fencing::{ReplicaError, RequestContext};
+use super::{Replica, ReplyWithBody};
 use crate::common::amount::Amount;
 use crate::common::item_keys::bucket_in;
-use crate::common::kept::PartitionLocks;
 use crate::common::keyspace::{CellsError, PartitionEpoch};
+use crate::common::running_total::PartitionLocks;
 use crate::wire::{decode, encode};
 use message::{ItemCall, ItemMessage, ItemReply};
 use sums::Sums;
@@ -91,15 +91,19 @@ impl Served {
 impl Replica {
     /// Serves the body of a [`Call::Items`](trellis_spec::peer::Call::Items).
     #[boxed]
-    pub(super) async fn answer_items(&self, at: RequestContext, body: Bytes) -> Result<Answered, Refused> {
+    pub(super) async fn serve_items_body(
+        &self,
+        at: RequestContext,
+        body: Bytes,
+    ) -> Result<ReplyWithBody, ReplicaError> {
         let Ok(ItemMessage { call, watch, is_bulk }) = decode::<ItemMessage>(&body) else {
             tracing::warn!("cannot decode a peer's request about items");
-            return Ok((Answer::Failed, Bytes::new()));
+            return Ok((CallReply::Failed, Bytes::new()));
         };
-        let (answer, reply) = self.serve_items(at, &call, watch).await?;
+        let (call_reply, reply) = self.serve_items(at, &call, watch).await?;
         match encode(&reply) {
-            body if is_bulk || body.len() <= CONTROL_REPLY_MAX_BYTES => Ok((answer, body)),
-            _ => Ok((answer, encode(&ItemReply::TooLarge))),
+            body if is_bulk || body.len() <= CONTROL_REPLY_MAX_BYTES => Ok((call_reply, body)),
+            _ => Ok((call_reply, encode(&ItemReply::TooLarge))),
         }
     }
 
@@ -109,13 +113,13 @@ impl Replica {
         at: RequestContext,
         call: &ItemCall,
         watch: Option<WatchId>,
-    ) -> (Answer, Option<ItemReply>) {
+    ) -> (CallReply, Option<ItemReply>) {
         if !self.may_serve_here().await {
-            return (Answer::Failed, None);
+            return (CallReply::Failed, None);
         }
         match self.serve_items(at, call, watch).await {
-            Ok((answer, reply)) => (answer, Some(reply)),
-            Err(refused) => (Box::pin(self.refuse(refused)).await, None),
+            Ok((call_reply, reply)) => (call_reply, Some(reply)),
+            Err(rejection) => (Box::pin(self.error_reply(rejection)).await, None),
         }
     }
 
@@ -125,7 +129,7 @@ impl Replica {
         at: RequestContext,
         call: &ItemCall,
         watch: Option<WatchId>,
-    ) -> Result<(Answer, ItemReply), Refused> {
+    ) -> Result<(CallReply, ItemReply), ReplicaError> {
         let served = match call {
             ItemCall::Item(key, request @ Request::Read(_)) => self.read_item(at, key, request)?,
             ItemCall::Item(key, request) => {
@@ -140,11 +144,11 @@ impl Replica {
             ItemCall::Pull(request) => self.export_items(at, request)?,
         };
         self.durable(served.written_at).await?;
-        let answer = Answer::Items {
+        let call_reply = CallReply::Items {
             gate: served.gate,
             is_rejected: matches!(served.reply, ItemReply::Item(Response::Rejected(_))),
         };
-        Ok((answer, served.reply))
+        Ok((call_reply, served.reply))
     }
 
     /// The sums of a bucket's items in one partition.
@@ -163,7 +167,7 @@ impl Replica {
         }
     }
 
-    fn read_item(&self, at: RequestContext, key: &[u8], request: &Request<Blob>) -> Result<Served, Refused> {
+    fn read_item(&self, at: RequestContext, key: &[u8], request: &Request<Blob>) -> Result<Served, ReplicaError> {
         self.reading_items(at, |tables| {
             let Versioned { value, written_at } = tables.item(key)?;
             let (me, item, values) = (self.layouts.now().peer.me, value.item, BTreeMap::new());
@@ -180,7 +184,7 @@ impl Replica {
         key: &RowKey,
         request: &Request<Blob>,
         watch: Option<WatchId>,
-    ) -> Result<Served, Refused> {
+    ) -> Result<Served, ReplicaError> {
         self.writing_items(at, |writer| {
             let (me, gate) = (
                 self.layouts.now().peer.me,
@@ -191,7 +195,7 @@ impl Replica {
             let (response, batch) = (writer.state.replica).serve::<_, NodeRules>(key, &rows, gate.value.gate, request);
             // Deletes and the offers that reads depend on may use the reserve of a disk that is nearly full.
             let is_insert = matches!(request, Request::Write(value) if value.is_live());
-            writer.commit(&batch, if is_insert { Room::New } else { Room::Upkeep })?;
+            writer.commit(&batch, if is_insert { SpaceClass::New } else { SpaceClass::Upkeep })?;
             let reply = match (response, watch) {
                 (Response::Watching, Some(id)) => ItemReply::Watching(self.watch(id, at, Watched::Item(key.clone()))),
                 (response, _) => ItemReply::Item(response),
@@ -200,7 +204,7 @@ impl Replica {
         })
     }
 
-    fn occupancy(&self, at: RequestContext, bucket: BucketId) -> Result<Served, Refused> {
+    fn occupancy(&self, at: RequestContext, bucket: BucketId) -> Result<Served, ReplicaError> {
         self.reading_items(at, |tables| {
             let (gate, sums) = (self.item_gate(tables, bucket)?, self.item_sums(tables.epoch, bucket)?);
             let reply = ItemReply::Occupancy(Occupancy {
@@ -225,7 +229,7 @@ impl Replica {
         &self,
         at: RequestContext,
         work: impl FnOnce(Tables<'_>) -> Result<T, CellsError>,
-    ) -> Result<T, Refused> {
+    ) -> Result<T, ReplicaError> {
         let _shared = self.items.partitions.share(at.partition);
         Ok(work(self.tables(PartitionEpoch::of(&self.enter(at)?)))?)
     }
@@ -235,7 +239,7 @@ impl Replica {
         &self,
         at: RequestContext,
         work: impl FnOnce(&mut ItemWriter<'_>) -> Result<T, CellsError>,
-    ) -> Result<T, Refused> {
+    ) -> Result<T, ReplicaError> {
         let mut partitions = self.items.partitions.lock(at.partition);
         let tables = self.tables(PartitionEpoch::of(&self.enter(at)?));
         let state = match partitions.entry(at.partition) {

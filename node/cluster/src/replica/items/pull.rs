@@ -10,7 +10,7 @@ use trellis_spec::causal::ItemRows;
 use trellis_spec::causal::sync::{SourcePage, SyncStep};
 use trellis_spec::quorum::{NodeId, ReplicaSets};
 use trellis_spec::row::{Blob, RowKey};
-use trellis_storage::Room;
+use trellis_storage::SpaceClass;
 
 use super::Served;
 use super::message::{ItemReply, PullRequest, PulledItems, SourceState};
@@ -19,7 +19,7 @@ use super::writer::ItemWriter;
 use crate::common::amount::Amount;
 use crate::common::keyspace::CellsError;
 use crate::replica::Replica;
-use crate::replica::fencing::{Refused, RequestContext};
+use crate::replica::fencing::{ReplicaError, RequestContext};
 
 /// The maximum number of items in a page. Requests to the partition wait while a page is read or joined.
 const PAGE_ITEMS: usize = 500;
@@ -34,7 +34,7 @@ pub(crate) struct Snapshot {
 
 impl Snapshot {
     /// The request for the items that differ.
-    pub fn request(&self) -> PullRequest {
+    pub(crate) fn request(&self) -> PullRequest {
         let mut digests: Vec<u64> = self.page.items.values().filter_map(Loaded::digest).collect();
         digests.sort_unstable();
         let (from, to) = (self.from.clone(), self.page.next.clone());
@@ -43,7 +43,7 @@ impl Snapshot {
 }
 
 impl Replica {
-    pub(super) fn summarize_items(&self, at: RequestContext) -> Result<Served, Refused> {
+    pub(super) fn summarize_items(&self, at: RequestContext) -> Result<Served, ReplicaError> {
         self.writing_items(at, |writer| {
             Ok(Served::ungated(
                 ItemReply::Summary(writer.source_state()?),
@@ -52,7 +52,7 @@ impl Replica {
         })
     }
 
-    pub(super) fn export_items(&self, at: RequestContext, request: &PullRequest) -> Result<Served, Refused> {
+    pub(super) fn export_items(&self, at: RequestContext, request: &PullRequest) -> Result<Served, ReplicaError> {
         let mut pulled = self.reading_items(at, |tables| export(tables, request, self.limits.scan_max_bytes))?;
         self.writing_items(at, |writer| {
             writer.state.pulled_at = Some(self.env.clock.monotonic());
@@ -62,7 +62,7 @@ impl Replica {
     }
 
     /// Whether this replica has received every write that the source has.
-    pub(crate) fn has_writes_of(&self, at: RequestContext, source: &SourceState) -> Result<bool, Refused> {
+    pub(crate) fn has_writes_of(&self, at: RequestContext, source: &SourceState) -> Result<bool, ReplicaError> {
         self.writing_items(at, |writer| {
             Ok(writer.state.replica.vector().contains_all(source.summary.vector()))
         })
@@ -70,14 +70,14 @@ impl Replica {
 
     /// Sets whether anti-entropy must compare the items even if the vectors show nothing missing. Returns the previous
     /// setting.
-    pub(crate) fn set_items_need_sync(&self, at: RequestContext, needs_sync: bool) -> Result<bool, Refused> {
+    pub(crate) fn set_items_need_sync(&self, at: RequestContext, needs_sync: bool) -> Result<bool, ReplicaError> {
         self.writing_items(at, |writer| {
             Ok(std::mem::replace(&mut writer.state.needs_sync, needs_sync))
         })
     }
 
     /// Starts a sync from a quorum of `sets`, and returns the ID of its summaries.
-    pub(crate) fn start_item_sync(&self, at: RequestContext, sets: ReplicaSets) -> Result<u64, Refused> {
+    pub(crate) fn start_item_sync(&self, at: RequestContext, sets: ReplicaSets) -> Result<u64, ReplicaError> {
         self.writing_items(at, |writer| Ok(writer.state.replica.start_sync(sets)))
     }
 
@@ -87,7 +87,7 @@ impl Replica {
         at: RequestContext,
         (id, from): (u64, NodeId),
         source: SourceState,
-    ) -> Result<SyncStep<RowKey>, Refused> {
+    ) -> Result<SyncStep<RowKey>, ReplicaError> {
         self.writing_items(at, |writer| {
             let own = writer.source_state()?;
             // A source without rows or dots adds nothing and removes nothing.
@@ -104,7 +104,7 @@ impl Replica {
     }
 
     /// Reads the page of this replica's items that starts at `from`.
-    pub(crate) fn snapshot_items(&self, at: RequestContext, from: RowKey) -> Result<Snapshot, Refused> {
+    pub(crate) fn snapshot_items(&self, at: RequestContext, from: RowKey) -> Result<Snapshot, ReplicaError> {
         let page = self
             .reading_items(at, |tables| tables.page(&from, None, PAGE_ITEMS))?
             .value;
@@ -118,7 +118,7 @@ impl Replica {
         source: (u64, NodeId),
         snapshot: &Snapshot,
         PulledItems { mut page, omitted }: PulledItems,
-    ) -> Result<(SyncStep<RowKey>, Amount), Refused> {
+    ) -> Result<(SyncStep<RowKey>, Amount), ReplicaError> {
         self.writing_items(at, |writer| {
             let (mut own, mut next) = (BTreeMap::new(), Some(snapshot.from.clone()));
             while let Some(from) = next {
@@ -144,7 +144,7 @@ impl Replica {
     }
 
     /// Waits until everything that was imported is durable.
-    pub(crate) async fn items_durable(&self, at: RequestContext) -> Result<(), Refused> {
+    pub(crate) async fn items_durable(&self, at: RequestContext) -> Result<(), ReplicaError> {
         let written_at = self.writing_items(at, |writer| Ok(writer.state.written_at))?;
         self.durable(written_at).await
     }
@@ -174,7 +174,11 @@ impl ItemWriter<'_> {
             blocks: 0,
             bytes: contents.map(|bytes| bytes.len() as u64).sum(),
         };
-        let room = if amount.bytes > 0 { Room::New } else { Room::Upkeep };
+        let room = if amount.bytes > 0 {
+            SpaceClass::New
+        } else {
+            SpaceClass::Upkeep
+        };
         self.commit(&batch, room)
             .inspect_err(|_| self.state.replica.abandon_sync())?;
         Ok((step, amount))

@@ -17,14 +17,14 @@ use super::watches::{WatchId, Watched};
 use crate::common::item_keys::{DirectedKey, ItemRange, bucket_in};
 use crate::common::keyspace::CellsError;
 use crate::replica::Replica;
-use crate::replica::fencing::{Refused, RequestContext};
+use crate::replica::fencing::{ReplicaError, RequestContext};
 use crate::wire::decode;
 
 /// The pause between two pages of a long search, in which the thread serves other requests.
 const PAGE_PAUSE: Duration = Duration::from_millis(1);
 
 impl Replica {
-    pub(super) fn scan_items(&self, at: RequestContext, request: &ScanRequest) -> Result<Served, Refused> {
+    pub(super) fn scan_items(&self, at: RequestContext, request: &ScanRequest) -> Result<Served, ReplicaError> {
         let (mut vector, mut vector_at) = (VersionVector::default(), Position::default());
         if request.since.is_some() {
             (vector, vector_at) = self.writing_items(at, |writer| {
@@ -73,7 +73,7 @@ impl Replica {
         })
     }
 
-    pub(super) fn scan_index(&self, at: RequestContext, range: &ItemRange, limit: u32) -> Result<Served, Refused> {
+    pub(super) fn scan_index(&self, at: RequestContext, range: &ItemRange, limit: u32) -> Result<Served, ReplicaError> {
         let limit = self.pull_limit(limit);
         self.reading_items(at, |tables| {
             let Versioned { mut value, written_at } = tables.directed(PARTITION_KEY_SUMS, range, limit + 1)?;
@@ -93,7 +93,7 @@ impl Replica {
         range: &ItemRange,
         marker: &Marker,
         watch: Option<WatchId>,
-    ) -> Result<Served, Refused> {
+    ) -> Result<Served, ReplicaError> {
         let (mut watching, is_covered) = self.writing_items(at, |writer| {
             let nonce = watch.map(|id| self.watch(id, at, Watched::Range(Box::new(range.clone()))));
             let reply = nonce.map_or(ItemReply::Range(RangeReport::Watching), ItemReply::Watching);
@@ -124,7 +124,7 @@ impl Replica {
                 Some(next) => request.range.advance_to(next),
                 None => return Ok(watching),
             }
-            self.rest(PAGE_PAUSE).await;
+            self.sleep(PAGE_PAUSE).await;
         }
     }
 }

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use trellis_env::seeded::NodeRules;
 use trellis_spec::causal::{Batch, ItemChange};
-use trellis_spec::gate::is_over;
+use trellis_spec::gate::contents_are_dead;
 use trellis_spec::row::{BucketState, RowKey};
-use trellis_storage::Room;
+use trellis_storage::SpaceClass;
 
 use super::tables::LoadedPage;
 use crate::common::item_keys::bucket_in;
 use crate::replica::Replica;
-use crate::replica::fencing::{Refused, RequestContext};
+use crate::replica::fencing::{ReplicaError, RequestContext};
 
 /// The number of items in one step.
 const STEP_ITEMS: usize = 500;
@@ -20,7 +20,7 @@ const SYNC_IDLE: Duration = Duration::from_secs(60);
 
 /// The candidates for removal in one page of items.
 #[derive(Debug, Default)]
-pub(crate) struct Swept {
+pub(crate) struct SweepPage {
     /// The items that have only old tombstones.
     pub deleted: Vec<RowKey>,
     /// The items whose bucket may have been deleted, because its gate is closed.
@@ -31,8 +31,13 @@ pub(crate) struct Swept {
 
 impl Replica {
     /// Finds the candidates in the page that starts at `from`, and prunes its early dots.
-    pub(crate) fn sweep_items(&self, at: RequestContext, from: &[u8], before_ms: u64) -> Result<Swept, Refused> {
-        let (mut swept, mut with_early_dots) = (Swept::default(), Vec::new());
+    pub(crate) fn sweep_items(
+        &self,
+        at: RequestContext,
+        from: &[u8],
+        before_ms: u64,
+    ) -> Result<SweepPage, ReplicaError> {
+        let (mut swept, mut with_early_dots) = (SweepPage::default(), Vec::new());
         self.reading_items(at, |tables| {
             let LoadedPage { items, next } = tables.page(from, None, STEP_ITEMS)?.value;
             swept.next = next;
@@ -62,14 +67,14 @@ impl Replica {
         Ok(swept)
     }
 
-    fn prune_item(&self, at: RequestContext, key: &RowKey) -> Result<(), Refused> {
+    fn prune_item(&self, at: RequestContext, key: &RowKey) -> Result<(), ReplicaError> {
         self.writing_items(at, |writer| {
             let now = self.env.clock.monotonic();
             if (writer.state.pulled_at).is_some_and(|pulled_at| now < pulled_at + SYNC_IDLE) {
                 return Ok(());
             }
             let batch = writer.state.replica.prune(key, &writer.tables.item(key)?.value.item);
-            writer.commit(&batch, Room::Upkeep)
+            writer.commit(&batch, SpaceClass::Upkeep)
         })
     }
 
@@ -79,8 +84,8 @@ impl Replica {
         at: RequestContext,
         keys: &[RowKey],
         state: &BucketState,
-    ) -> Result<(), Refused> {
-        if !is_over::<NodeRules>(state) {
+    ) -> Result<(), ReplicaError> {
+        if !contents_are_dead::<NodeRules>(state) {
             return Ok(());
         }
         keys.iter().try_for_each(|key| {
@@ -93,7 +98,7 @@ impl Replica {
                         items,
                         ..Batch::default()
                     },
-                    Room::Upkeep,
+                    SpaceClass::Upkeep,
                 )
             })
         })

@@ -201,8 +201,8 @@ impl Tables<'_> {
         Ok(Versioned { value, written_at })
     }
 
-    /// Adds the content to the values of these items, which are in ascending order. If no other items lie between them, one
-    /// scan replaces a lookup for each value.
+    /// Adds the content to the values of these items, which are in ascending order. If no other items lie between them,
+    /// one scan replaces a lookup for each value.
     pub(super) fn load_contents(
         self,
         items: &mut [(Bytes, Vec<Value<Blob>>)],

@@ -1,9 +1,9 @@
 //! The watches that polls have registered on this replica.
 //!
 //! A link serves only a few hundred requests at a time, so a poll cannot wait in a request of its own. Instead, each
-//! coordinator has a *session*, and keeps one [`Listen`] request outstanding, which returns the watches that have fired. A
-//! watch fires once, and the coordinator then repeats the poll's request. A session has a random nonce, by which the
-//! coordinator notices that a restart or an expiry has discarded its watches.
+//! coordinator has a *session*, and keeps one [`Listen`] request outstanding, which returns the watches that have
+//! fired. A watch fires once, and the coordinator then repeats the poll's request. A session has a random nonce, by
+//! which the coordinator notices that a restart or an expiry has discarded its watches.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -20,7 +20,7 @@ use trellis_spec::row::RowKey;
 use trellis_storage::Position;
 
 use crate::common::item_keys::{ItemRange, partition_prefix_of};
-use crate::layouts::Known;
+use crate::layouts::LayoutSnapshot;
 use crate::replica::Replica;
 use crate::replica::fencing::RequestContext;
 use crate::wire::{decode, encode};
@@ -182,7 +182,7 @@ impl Table {
     }
 
     /// Fires the watches that are too old, or were registered under an older view.
-    fn fire_stale(&mut self, session: u64, env: &Env, known: &Known) {
+    fn fire_stale(&mut self, session: u64, env: &Env, known: &LayoutSnapshot) {
         let (now, state) = (env.clock.monotonic(), self.session(session, env));
         if state.checked.1 == known.written_at && now < state.checked.0 + EXPIRY_INTERVAL {
             return;
@@ -217,7 +217,7 @@ impl Replica {
     }
 
     /// Serves a peer's [`Listen`], or returns `None` for any other message.
-    pub(in crate::replica) async fn answer_listen(&self, message: &Message) -> Option<Message> {
+    pub(in crate::replica) async fn serve_listen(&self, message: &Message) -> Option<Message> {
         let listen = decode(message.head.strip_prefix(&[WATCHES])?).ok()?;
         Some(Message {
             head: encode(&self.listen(listen).await),

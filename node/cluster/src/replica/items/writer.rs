@@ -8,7 +8,7 @@ use trellis_env::seeded::NodeRules;
 use trellis_env::tags::table::{ITEM_VECTORS, ITEMS};
 use trellis_spec::causal::{self, Dot, ItemChange, Run, VersionVector};
 use trellis_spec::row::{Blob, RowKey};
-use trellis_storage::{Batch, Change, Position, Room};
+use trellis_storage::{Batch, Change, Position, SpaceClass};
 
 use super::audit::Audit;
 use super::sums::{Sums, digest};
@@ -57,7 +57,7 @@ pub(super) struct ItemWriter<'a> {
 
 impl ItemWriter<'_> {
     /// Writes the items, their sums and the vector in one batch, and notifies the watches of the items.
-    pub(super) fn commit(&mut self, batch: &causal::Batch<RowKey, Blob>, room: Room) -> Result<(), CellsError> {
+    pub(super) fn commit(&mut self, batch: &causal::Batch<RowKey, Blob>, room: SpaceClass) -> Result<(), CellsError> {
         if batch.is_empty() {
             return Ok(());
         }
@@ -70,7 +70,8 @@ impl ItemWriter<'_> {
         let mut absorbed = self.stage_vector(&batch.received, &mut changes);
         let generation = batch.generation.map(|generation| Change::Put(encode(&generation)));
         changes.extend(generation.map(|change| (self.tables.key(ITEM_VECTORS, &[]), change)));
-        // The end of a sync can absorb more runs than a batch holds. Any that remain are subsets of other runs, and harmless.
+        // The end of a sync can absorb more runs than a batch holds. Any that remain are subsets of other runs, and
+        // harmless.
         let remaining = absorbed.split_off(absorbed.len().min(CHUNK_ROWS));
         changes.append(&mut absorbed);
         self.apply(changes, room)?;
@@ -106,17 +107,17 @@ impl ItemWriter<'_> {
             let runs = vector.runs().iter().filter(|run| run.by == by);
             changes.extend(runs.map(|run| put_run(self.tables, run)));
         }
-        self.apply(changes.into_iter().collect(), Room::Upkeep)?;
+        self.apply(changes.into_iter().collect(), SpaceClass::Upkeep)?;
         self.state.replica = causal::Replica::new(vector, generation);
         Ok(())
     }
 
     /// Applies maintenance changes that need not be atomic.
     pub(super) fn apply_in_chunks(&mut self, changes: &[(Bytes, Change)]) -> Result<(), CellsError> {
-        (changes.chunks(CHUNK_ROWS)).try_for_each(|chunk| self.apply(chunk.to_vec(), Room::Upkeep))
+        (changes.chunks(CHUNK_ROWS)).try_for_each(|chunk| self.apply(chunk.to_vec(), SpaceClass::Upkeep))
     }
 
-    fn apply(&mut self, changes: Batch, room: Room) -> Result<(), CellsError> {
+    fn apply(&mut self, changes: Batch, room: SpaceClass) -> Result<(), CellsError> {
         self.tables.rows.enter_format(SINCE_ITEMS)?;
         self.state.written_at = self.tables.rows.apply_within(changes, room)?;
         Ok(())

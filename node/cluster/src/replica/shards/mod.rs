@@ -15,7 +15,7 @@ use trellis_spec::stamp::Stamp;
 use trellis_storage::{Position, Versioned};
 
 use super::Replica;
-use super::fencing::{Refused, RequestContext};
+use super::fencing::{ReplicaError, RequestContext};
 use super::versions::GATE_OP;
 use crate::changes::Signal;
 use crate::common::keyspace::{CellsError, PartitionEpoch};
@@ -47,7 +47,11 @@ impl RequestContext {
 
 impl Replica {
     /// Makes everything in a request's header durable, and returns the context in which to serve the request.
-    pub(super) async fn enter_shard(&self, mut at: RequestContext, header: &Header) -> Result<RequestContext, Refused> {
+    pub(super) async fn enter_shard(
+        &self,
+        mut at: RequestContext,
+        header: &Header,
+    ) -> Result<RequestContext, ReplicaError> {
         let Header { fence, floor, gate } = header;
         let epoch = PartitionEpoch::of(&self.enter(at)?);
         if gate.gate.is_versioned() {
@@ -96,26 +100,49 @@ impl Replica {
     }
 
     /// Rejects a request under an older shard map. The caller holds the partition's lock, or has already read its rows.
-    pub(super) fn check_fence(&self, at: RequestContext, epoch: PartitionEpoch, shard: ShardId) -> Result<(), Refused> {
+    pub(super) fn check_fence(
+        &self,
+        at: RequestContext,
+        epoch: PartitionEpoch,
+        shard: ShardId,
+    ) -> Result<(), ReplicaError> {
         match self.fence(epoch, shard)? {
-            Some(fence) if fence.rejects::<NodeRules>(at.fence_version(shard)) => Err(Refused::Resharded(fence.into())),
+            Some(fence) if fence.rejects::<NodeRules>(at.fence_version(shard)) => {
+                Err(ReplicaError::Resharded(fence.into()))
+            }
             Some(_) | None => Ok(()),
         }
     }
 
-    /// The same for any row.
-    pub(super) fn check_row_fence(&self, at: RequestContext, epoch: PartitionEpoch, row: &[u8]) -> Result<(), Refused> {
+    /// Like [`Self::check_fence`], for the shard of a row, if it has one.
+    pub(super) fn check_row_fence(
+        &self,
+        at: RequestContext,
+        epoch: PartitionEpoch,
+        row: &[u8],
+    ) -> Result<(), ReplicaError> {
         shard_of_row(row).map_or(Ok(()), |shard| self.check_fence(at, epoch, shard))
     }
 
     /// Whether the row's shard allows its tombstone to be reported or purged.
-    pub(super) fn allows_purge(&self, at: RequestContext, epoch: PartitionEpoch, row: &[u8]) -> Result<bool, Refused> {
+    pub(super) fn allows_purge(
+        &self,
+        at: RequestContext,
+        epoch: PartitionEpoch,
+        row: &[u8],
+    ) -> Result<bool, ReplicaError> {
         let fence = self.fence_of_row(epoch, row)?;
         Ok(fence.is_none_or(|fence| fence.allows_purge::<NodeRules>(at.fence_version(fence.shard), &position(row))))
     }
 
-    /// Whether a row may be copied here. A repair must not restore a row that has departed, and a mover is fenced like a client.
-    pub(super) fn admits_copy(&self, at: RequestContext, epoch: PartitionEpoch, row: &[u8]) -> Result<bool, Refused> {
+    /// Whether a row may be copied here. A repair must not restore a row that has departed, and a mover is fenced like
+    /// a client.
+    pub(super) fn admits_copy(
+        &self,
+        at: RequestContext,
+        epoch: PartitionEpoch,
+        row: &[u8],
+    ) -> Result<bool, ReplicaError> {
         if at.fence.is_some() {
             self.check_row_fence(at, epoch, row)?;
         }

@@ -3,7 +3,7 @@
 use tokio::task::yield_now;
 use trellis_env::seeded::NodeRules;
 use trellis_spec::layout::Pulled;
-use trellis_spec::peer::Answer;
+use trellis_spec::peer::CallReply;
 use trellis_spec::register::{Accepted, Fetch};
 use trellis_spec::row::{Row, RowKey};
 use trellis_spec::shard::{CopyResult, Request, Response, accepts_copies};
@@ -12,8 +12,8 @@ use trellis_storage::Position;
 use crate::common::keyspace::PartitionEpoch;
 use crate::replica::Replica;
 use crate::replica::cells::Range;
-use crate::replica::fencing::{Refused, RequestContext};
-use crate::replica::pull::RowCopied;
+use crate::replica::fencing::{ReplicaError, RequestContext};
+use crate::replica::pull::CopyOutcome;
 use crate::wire::encode;
 
 /// A response to `Fetch` ends before it exceeds this size, unless it has only one row.
@@ -22,7 +22,11 @@ const FETCHED_MAX_BYTES: usize = 768 << 10;
 const COPIES_PER_YIELD: usize = 32;
 
 impl Replica {
-    pub(in crate::replica) async fn serve_move(&self, at: RequestContext, request: Request) -> Result<Answer, Refused> {
+    pub(in crate::replica) async fn serve_move(
+        &self,
+        at: RequestContext,
+        request: Request,
+    ) -> Result<CallReply, ReplicaError> {
         let epoch = PartitionEpoch::of(&self.enter(at)?);
         let response = match (request, at.fence) {
             (Request::Floor, Some((shard, _))) => {
@@ -34,16 +38,16 @@ impl Replica {
             }
             (Request::Pull { from, to }, Some(_)) => Response::Pulled(self.pull_range(at, epoch, &from, &to).await?),
             // The mover retries when enough new owners are synced.
-            (Request::Copy(_), _) if !at.is_frozen() && !self.accepts_copies(epoch) => return Ok(Answer::Failed),
+            (Request::Copy(_), _) if !at.is_frozen() && !self.accepts_copies(epoch) => return Ok(CallReply::Failed),
             (Request::Copy(rows), Some(_)) => Response::Copied(self.copy_rows(at, &rows).await?),
             (Request::IsClean, Some((shard, _))) => {
                 let fence = self.fence(epoch, shard)?;
                 Response::IsClean(fence.is_some_and(|fence| self.is_clean(epoch, &fence)))
             }
             (Request::Floor | Request::Pull { .. } | Request::Copy(_) | Request::IsClean, None) => {
-                return Ok(Answer::Failed);
+                return Ok(CallReply::Failed);
             }
-            (Request::Fetch(keys), _) => Response::Rows(self.fetch_whole(epoch, &keys).await?),
+            (Request::Fetch(keys), _) => Response::Rows(self.fetch_full_rows(epoch, &keys).await?),
             (Request::Size(shard), _) => Response::Size(self.table_sizes(at, shard).await?.values().sum()),
             (
                 Request::Cut {
@@ -58,7 +62,7 @@ impl Replica {
                 Response::Awake
             }
         };
-        Ok(Answer::Move(response))
+        Ok(CallReply::Move(response))
     }
 
     fn accepts_copies(&self, epoch: PartitionEpoch) -> bool {
@@ -73,7 +77,7 @@ impl Replica {
         epoch: PartitionEpoch,
         from: &[u8],
         to: &[u8],
-    ) -> Result<Pulled<RowKey, Row>, Refused> {
+    ) -> Result<Pulled<RowKey, Row>, ReplicaError> {
         let (limit, max_bytes) = (self.limits.scan_max_rows, self.limits.scan_max_bytes);
         let range = self.cells.scan(epoch, from, Some(to), limit, max_bytes)?;
         let floor = self.cells.floor(epoch)?;
@@ -89,14 +93,14 @@ impl Replica {
         &self,
         at: RequestContext,
         rows: &[(RowKey, Accepted<Row>)],
-    ) -> Result<Vec<CopyResult>, Refused> {
+    ) -> Result<Vec<CopyResult>, ReplicaError> {
         let mut results = Vec::with_capacity(rows.len());
         for some in rows.chunks(COPIES_PER_YIELD) {
             for (key, held) in some {
                 results.push(match self.copy(at, key, held).await? {
-                    RowCopied::Held | RowCopied::Taken => CopyResult::Stored,
-                    RowCopied::NeedsBody => CopyResult::NeedsBody,
-                    RowCopied::Promised(_) => CopyResult::Promised,
+                    CopyOutcome::Held | CopyOutcome::Taken => CopyResult::Stored,
+                    CopyOutcome::NeedsBody => CopyResult::NeedsBody,
+                    CopyOutcome::Promised(_) => CopyResult::Promised,
                 });
             }
             yield_now().await;
@@ -106,7 +110,11 @@ impl Replica {
     }
 
     /// A corrupt row is returned as missing, and the caller tries another replica.
-    async fn fetch_whole(&self, epoch: PartitionEpoch, keys: &[RowKey]) -> Result<Vec<Option<Accepted<Row>>>, Refused> {
+    async fn fetch_full_rows(
+        &self,
+        epoch: PartitionEpoch,
+        keys: &[RowKey],
+    ) -> Result<Vec<Option<Accepted<Row>>>, ReplicaError> {
         let (mut rows, mut bytes, mut written_at) = (Vec::new(), 0, Position::default());
         for key in keys {
             let held = match self.cells.load(epoch, key, Fetch::Full) {

@@ -6,7 +6,7 @@ use trellis_env::Boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_env::tags::table::DISAGREEMENTS;
 use trellis_spec::shard::{Fence, TABLES, row_range};
-use trellis_storage::{Change, Room};
+use trellis_storage::{Change, SpaceClass};
 
 use crate::common::keyspace::{CellsError, PartitionEpoch, end_of, physical};
 use crate::replica::Replica;
@@ -50,7 +50,7 @@ impl Replica {
                 break;
             }
             let batch = keys.into_iter().map(|key| (key, Change::Remove)).collect();
-            self.cells.rows.apply_within(batch, Room::Upkeep)?;
+            self.cells.rows.apply_within(batch, SpaceClass::Upkeep)?;
             pause().await;
         }
         let mut clean = self.shards.clean.lock().unwrap_or_else(PoisonError::into_inner);

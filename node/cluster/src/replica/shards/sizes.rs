@@ -1,10 +1,11 @@
-//! The space that the rows of each shard take, and the keys at which a shard can be split.
+//! The space that the rows of each shard use, and the keys at which a shard can be split.
 //!
-//! Usage counters do not tell this, because they include the blocks of large objects, which are spread independently.
+//! Usage counters are unsuitable for this, because they include the blocks of large objects, which are spread
+//! independently.
 
 use std::collections::BTreeMap;
 
-use trellis_spec::digest::comparison::Summed;
+use trellis_spec::digest::comparison::DigestScope;
 use trellis_spec::register::{Accepted, Cell};
 use trellis_spec::row::{Row, RowKey};
 use trellis_spec::shard::{Cut, KeySpan, ShardId, position, row_range, separator, shard_of_row};
@@ -13,7 +14,7 @@ use trellis_spec::stamp::Stamp;
 use crate::common::keyspace::PartitionEpoch;
 use crate::replica::Replica;
 use crate::replica::digest::BETWEEN_STEPS;
-use crate::replica::fencing::{Refused, RequestContext};
+use crate::replica::fencing::{ReplicaError, RequestContext};
 
 /// The approximate size of a row's metadata and index entries.
 const ROW_OVERHEAD_BYTES: u64 = 256;
@@ -57,7 +58,11 @@ impl Replica {
     }
 
     /// The size of each table of a shard.
-    pub(super) async fn table_sizes(&self, at: RequestContext, shard: ShardId) -> Result<BTreeMap<u8, u64>, Refused> {
+    pub(super) async fn table_sizes(
+        &self,
+        at: RequestContext,
+        shard: ShardId,
+    ) -> Result<BTreeMap<u8, u64>, ReplicaError> {
         loop {
             let epoch = PartitionEpoch::of(&self.enter(at)?);
             let sizes = self.cells.lock(at.partition).sizes(epoch);
@@ -65,7 +70,7 @@ impl Replica {
                 let tables = sizes.range((shard, 0)..=(shard, u8::MAX));
                 return Ok(tables.map(|((_, table), size)| (*table, *size)).collect());
             }
-            self.tree(at, Summed::Everything).await?;
+            self.tree(at, DigestScope::Everything).await?;
         }
     }
 
@@ -76,7 +81,7 @@ impl Replica {
         shard: ShardId,
         keys: &KeySpan,
         upper_permille: u16,
-    ) -> Result<Option<Cut>, Refused> {
+    ) -> Result<Option<Cut>, ReplicaError> {
         let tables = self.table_sizes(at, shard).await?;
         let Some((table, size)) = tables.into_iter().max_by_key(|(_, size)| *size) else {
             return Ok(None);
@@ -93,7 +98,7 @@ impl Replica {
                 Some(bound) => from = bound,
                 None => return Ok(profile.cut(upper_permille)),
             }
-            self.rest(BETWEEN_STEPS).await;
+            self.sleep(BETWEEN_STEPS).await;
         }
     }
 }

@@ -18,7 +18,8 @@ pub fn version_of(row: Row) -> Option<Version<Object>> {
     }
 }
 
-/// The inverse of [`version_of`]. A legacy object keeps its encoding until it is changed, so that a repair does not alter it.
+/// The inverse of [`version_of`]. A legacy object keeps its encoding until it is changed, so that a repair does not
+/// alter it.
 pub(super) fn row_of(version: Version<Object>) -> Row {
     let is_plain = version.is_legacy() && version.is_live() && version.revision == 0;
     match version.body {

@@ -10,7 +10,7 @@ use trellis_spec::register::{Accepted, Cell, Content, Fetch, OpId, Request, Serv
 use trellis_spec::row::{Blob, BlockName, Object, Row, RowKey, VersionedKey};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::version::{Response, RowId, VersionId};
-use trellis_storage::{Position, Room, Versioned};
+use trellis_storage::{Position, SpaceClass, Versioned};
 
 use super::VersionRequest;
 use super::convert::{map_cell, row_of, version_of};
@@ -74,8 +74,8 @@ impl Replica {
         Ok(Some(Versioned { value, written_at }))
     }
 
-    /// Replaces a version whose metadata is lost with its copy in the current row, if that is up to date. Only the sole replica may
-    /// do this, because `ballot` would outvote changes that this replica has missed.
+    /// Replaces a version whose metadata is lost with its copy in the current row, if that is up to date. Only the sole
+    /// replica may do this, because `ballot` would outvote changes that this replica has missed.
     pub fn restore_version(&self, epoch: PartitionEpoch, row: &[u8], ballot: Stamp) -> Result<(), CellsError> {
         let Some((key, RowId::Version(id))) = VersionedKey::of_row(row, 0) else {
             return Ok(());
@@ -103,8 +103,9 @@ impl Replica {
         self.replace_lost_head(&mut writer, epoch, &key, row, after).map(drop)
     }
 
-    /// Replaces a corrupt current row with a tombstone above the ceiling. It disagrees with the key's versions, so the next
-    /// reader copies the newest of them. Only the sole replica may do this, because others would outvote the tombstone.
+    /// Replaces a corrupt current row with a tombstone above the ceiling. It disagrees with the key's versions, so the
+    /// next reader copies the newest of them. Only the sole replica may do this, because others would outvote the
+    /// tombstone.
     pub(crate) fn reset_current_row(&self, epoch: PartitionEpoch, row: &[u8], ballot: Stamp) -> Result<(), CellsError> {
         let Some((key, RowId::Current)) = VersionedKey::of_row(row, 0) else {
             return Ok(());
@@ -126,9 +127,9 @@ impl Replica {
         after: Cell<Row>,
     ) -> Result<Position, CellsError> {
         let change = RowChange::new(row, Cell::default(), after);
-        let position = writer.replace_all(epoch, vec![change], Some(Mark::disagreeing(key)), Room::Upkeep)?;
+        let position = writer.replace_all(epoch, vec![change], Some(Mark::disagreeing(key)), SpaceClass::Upkeep)?;
         writer.replaced_corrupt(epoch, row)?;
-        self.repairs.doubt(&[epoch.partition]);
+        self.repairs.report_loss(&[epoch.partition]);
         Ok(position)
     }
 

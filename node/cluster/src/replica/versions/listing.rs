@@ -6,7 +6,7 @@ use trellis_env::seeded::NodeRules;
 use trellis_env::tags::table::DISAGREEMENTS;
 use trellis_spec::gate::GateState;
 use trellis_spec::listing::Scanned;
-use trellis_spec::peer::{Answer, KeyRange, scanned_rows};
+use trellis_spec::peer::{CallReply, KeyRange, scanned_rows};
 use trellis_spec::row::{Address, BucketId, Object, Row, RowKey, VersionedKey, successor};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::version::page::{CurrentPage, VersionsPage};
@@ -18,7 +18,7 @@ use super::loaded::{LoadedKey, after_version};
 use crate::common::keyspace::{CellsError, PREFIX_BYTES, PartitionEpoch, end_of, physical};
 use crate::replica::Replica;
 use crate::replica::cells::Range;
-use crate::replica::fencing::{Refused, RequestContext};
+use crate::replica::fencing::{ReplicaError, RequestContext};
 use crate::replica::summary::{Listable, summarize};
 use crate::wire::DecodeError;
 
@@ -28,7 +28,8 @@ type Table = fn(BucketId, &[u8]) -> RowKey;
 /// Keys with a disagreement mark, and the first key that was not examined.
 type MarkedKeys = (Vec<RowKey>, Option<RowKey>);
 
-/// The length of the table's letter and the bucket's ID, which precede the object key in current rows and null versions.
+/// The length of the table's letter and the bucket's ID, which precede the object key in current rows and null
+/// versions.
 const TABLE_PREFIX_BYTES: usize = 17;
 
 impl Replica {
@@ -37,7 +38,7 @@ impl Replica {
         &self,
         at: RequestContext,
         range: &KeyRange,
-    ) -> Result<CurrentPage<V>, Refused> {
+    ) -> Result<CurrentPage<V>, ReplicaError> {
         let (epoch, gate) = self.enter_range(at, range).await?;
         // The marks come first: a change that removes one has updated the current row, which is read afterwards.
         let marks = self.scan_marks(epoch, range)?;
@@ -69,7 +70,7 @@ impl Replica {
         at: RequestContext,
         range: &KeyRange,
         below: Option<Stamp>,
-    ) -> Result<Answer, Refused> {
+    ) -> Result<CallReply, ReplicaError> {
         let (epoch, gate) = self.enter_range(at, range).await?;
         let Versioned { value, written_at } = self.scan_versions(epoch, range, below)?;
         self.enter(at)?;
@@ -79,21 +80,22 @@ impl Replica {
         let keys = keys.map(|(key, snapshot)| (key, map_snapshot(snapshot, |object| summarize(&object))));
         let (keys, bound, gate) = (keys.collect(), value.bound, gate.value.gate);
         let page = VersionsPage { keys, bound };
-        Ok(Answer::Versions { page, gate })
+        Ok(CallReply::Versions { page, gate })
     }
 
     async fn enter_range(
         &self,
         at: RequestContext,
         range: &KeyRange,
-    ) -> Result<(PartitionEpoch, Versioned<GateState>), Refused> {
+    ) -> Result<(PartitionEpoch, Versioned<GateState>), ReplicaError> {
         let gate_key = Address::gate(range.bucket, range.shard).key;
         self.adopt_gate(at, &gate_key, range.gate).await?;
         let epoch = PartitionEpoch::of(&self.enter(at)?);
         Ok((epoch, self.gate(epoch, Some(&gate_key))?))
     }
 
-    /// The local rows of the keys in a range, durable or not. For the first key, only versions below `below` are included.
+    /// The local rows of the keys in a range, durable or not. For the first key, only versions below `below` are
+    /// included.
     pub fn scan_versions(
         &self,
         epoch: PartitionEpoch,

@@ -1,9 +1,10 @@
 //! Loads as few rows of a versioned key as a request needs.
 //!
-//! Whether the current row [agrees](KeyRows::agrees) with the version rows depends on the newest version, and finding that takes
-//! a range scan. The replica therefore keeps a *mark* for each key that disagrees, in the batch that changes the key's rows. For
-//! an unmarked key, the newest version is the one in the current row, and point lookups suffice. Listings read the marks of a
-//! range instead of the versions of each key. Marks are local, and a superfluous one only costs time.
+//! Whether the current row [agrees](KeyRows::agrees) with the version rows depends on the newest version, and finding
+//! that takes a range scan. The replica therefore keeps a *mark* for each key that disagrees, in the batch that changes
+//! the key's rows. For an unmarked key, the newest version is the one in the current row, and point lookups suffice.
+//! Listings read the marks of a range instead of the versions of each key. Marks are local, and a superfluous one only
+//! costs time.
 
 use std::collections::BTreeMap;
 
@@ -44,8 +45,8 @@ pub(crate) fn mark_of(key: &VersionedKey) -> Vec<u8> {
 }
 
 impl<'a> LoadedKey<'a> {
-    /// Loads the current row, the row that it refers to, and the null version's row. `body` is the row whose inline body is
-    /// needed; for a missing current row, that of the null version is loaded instead.
+    /// Loads the current row, the row that it refers to, and the null version's row. `body` is the row whose inline
+    /// body is needed; for a missing current row, that of the null version is loaded instead.
     pub(in crate::replica) fn load(
         cells: &'a Cells,
         epoch: PartitionEpoch,
@@ -138,7 +139,8 @@ impl<'a> LoadedKey<'a> {
         }
     }
 
-    /// Adds a version row that a scan returned. A row that is loaded already may have been changed, and takes precedence.
+    /// Adds a version row that a scan returned. A row that is loaded already may have been changed, and takes
+    /// precedence.
     fn insert(&mut self, row: &[u8], cell: Cell<Row>) -> Result<&Cell<Version<Object>>, CellsError> {
         let id = stamped_id(row).ok_or(DecodeError::NoObject)?;
         let cell = map_cell(cell, version_of).ok_or(DecodeError::NoObject)?;
@@ -158,7 +160,7 @@ impl<'a> LoadedKey<'a> {
     /// Loads the rows of a window, up to `max_bytes`. Returns the stamp of the first row that was not loaded.
     pub(super) fn add_window(&mut self, window: Window, max_bytes: usize) -> Result<Option<Stamp>, CellsError> {
         let prefix = self.key.versions();
-        let to = successor(&prefix).expect("a table's letter is below 0xff");
+        let to = successor(&prefix).expect("a table tag is below 0xff");
         let from = window.below.map_or(prefix, |below| after_version(self.key, below));
         let limit = window.limit.max(1) as usize;
         let found = self.cells.scan(self.epoch, &from, Some(&to), limit, max_bytes)?;

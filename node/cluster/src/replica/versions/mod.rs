@@ -1,7 +1,9 @@
-//! The replica's side of versioning: applies [`KeyRows::serve`](trellis_spec::version::KeyRows::serve) to the stored rows.
+//! The replica's side of versioning: applies [`KeyRows::serve`](trellis_spec::version::KeyRows::serve) to the stored
+//! rows.
 //!
-//! Clients' operations arrive as `Call::Key`. Repairs, syncs and the garbage collector address single rows with `Call::Row`, and
-//! the same rule serves them, so that no path can change one row of a key without regard to the others.
+//! Clients' operations arrive as `Call::Key`. Repairs, syncs and the garbage collector address single rows with
+//! `Call::Row`, and the same rule serves them, so that no path can change one row of a key without regard to the
+//! others.
 
 pub(crate) mod convert;
 pub(super) mod corrupt;
@@ -10,23 +12,24 @@ pub(crate) mod loaded;
 
 use trellis_env::seeded::NodeRules;
 use trellis_spec::gate::{Gate, GateState};
-use trellis_spec::peer::{Answer, rejection};
+use trellis_spec::peer::{CallReply, rejection};
 use trellis_spec::register::corrupt::promises_without_body;
 use trellis_spec::register::{Accepted, Cell, Content, Fetch, OpId, Reply, Request as RowRequest};
 use trellis_spec::row::{Address, Object, Row, VersionedKey};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::trace::Record;
 use trellis_spec::version::{Request, Response, RowId, Version, VersionId, Window};
-use trellis_storage::{Position, Room, Versioned};
+use trellis_storage::{Position, SpaceClass, Versioned};
 
-use super::fencing::{Refused, RequestContext};
+use super::fencing::{ReplicaError, RequestContext};
 use super::writer::{Mark, RowChange, Writer};
-use super::{Replica, room};
+use super::{Replica, reserve};
 use crate::common::keyspace::{CellsError, PartitionEpoch};
 use convert::{row_reply, version_request};
 use loaded::LoadedKey;
 
-/// The operation ID of every versioned gate. Digests include it, and any coordinator or replica may write the same gate.
+/// The operation ID of every versioned gate. Digests include it, and any coordinator or replica may write the same
+/// gate.
 pub const GATE_OP: OpId = OpId([0; 16]);
 
 type VersionRequest = RowRequest<Version<Object>>;
@@ -48,7 +51,7 @@ impl Replica {
         key: &VersionedKey,
         carried: GateState,
         request: &Request<Object>,
-    ) -> Result<Answer, Refused> {
+    ) -> Result<CallReply, ReplicaError> {
         let gate_key = Address::gate(key.bucket, key.shard).key;
         let is_read = matches!(request, Request::Scan(_) | Request::Row(_, RowRequest::Read(_)));
         if !is_read {
@@ -56,7 +59,7 @@ impl Replica {
         }
         // The gate is usually up to date, and is then read only once.
         let mut is_outdated = false;
-        let (answer, position) = loop {
+        let (call_reply, position) = loop {
             if is_outdated {
                 Box::pin(self.adopt_gate(at, &gate_key, carried)).await?;
             }
@@ -70,7 +73,7 @@ impl Replica {
                 continue;
             }
             let served = match request {
-                _ if !gate.value.gate.is_versioned() => return Ok(Answer::Failed),
+                _ if !gate.value.gate.is_versioned() => return Ok(CallReply::Failed),
                 Request::Scan(window) => self.scan_key(epoch, key, *window)?,
                 Request::Row(row, inner) if gate.value.refuses_versioned::<_, NodeRules>(carried, inner) => Versioned {
                     value: self.rejected(*row, Reply::Gated),
@@ -82,10 +85,10 @@ impl Replica {
             };
             let (response, written_at) = (served.value, served.written_at.max(gate.written_at));
             let gate = gate.value.gate;
-            break (Answer::Key { response, gate }, written_at);
+            break (CallReply::Key { response, gate }, written_at);
         };
         self.durable(position).await?;
-        Ok(answer)
+        Ok(call_reply)
     }
 
     /// Stores the gate that a versioned request carries if it is newer than this replica's.
@@ -94,7 +97,7 @@ impl Replica {
         at: RequestContext,
         gate_key: &[u8],
         carried: GateState,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), ReplicaError> {
         let epoch = PartitionEpoch::of(&self.enter(at)?);
         let Some(adopted) = self.gate(epoch, Some(gate_key))?.value.adopted::<NodeRules>(carried) else {
             return Ok(());
@@ -105,8 +108,9 @@ impl Replica {
             base: None,
             content: Content::Value(Row::Gate(adopted.gate)),
         };
-        // A write-back of a missing row would be rejected forever once the purge watermark had passed its ballot. Gates are
-        // never purged, so they can be copied regardless. The caller reads the gate again and waits until it is durable.
+        // A write-back of a missing row would be rejected forever once the purge watermark had passed its ballot. Gates
+        // are never purged, so they can be copied regardless. The caller reads the gate again and waits until it is
+        // durable.
         Box::pin(self.copy(at, gate_key, &gate)).await.map(drop)
     }
 
@@ -130,8 +134,8 @@ impl Replica {
         })
     }
 
-    /// Serves a `Call::Row` that may change a row of a versioned key. Returns `None` if a row of the key is corrupt and the
-    /// request may repair it; the caller then serves the single row, and marks the key.
+    /// Serves a `Call::Row` that may change a row of a versioned key. Returns `None` if a row of the key is corrupt and
+    /// the request may repair it; the caller then serves the single row, and marks the key.
     pub(super) fn serve_versioned_row(
         &self,
         writer: &mut Writer<'_>,
@@ -203,7 +207,8 @@ impl Replica {
         let floor = self.cells.floor(epoch)?;
         let (mut written_at, floor) = (floor.written_at, floor.value.unwrap_or_default());
         let cell = loaded.cell(row).expect("the addressed row was loaded");
-        // The rows of a key are ordered together, so a ballot from the future in one of them admits later stamps in all.
+        // The rows of a key are ordered together, so a ballot from the future in one of them admits later stamps in
+        // all.
         let null = loaded.rows.versions.get(&VersionId::Null);
         let promised = null
             .map_or(Stamp::ZERO, |null| null.promised)
@@ -237,9 +242,11 @@ impl Replica {
         let disagrees = !loaded.agrees()?;
         let mark = (disagrees != loaded.is_marked).then_some(Mark { key, disagrees });
         let room = match request {
-            RowRequest::Write(_) | RowRequest::Accept(_) if changes.iter().any(room::adds_version) => Room::New,
-            RowRequest::Write(_) | RowRequest::Accept(_) => Room::Upkeep,
-            RowRequest::Read(_) | RowRequest::Prepare { .. } | RowRequest::WriteBack(_) => Room::Upkeep,
+            RowRequest::Write(_) | RowRequest::Accept(_) if changes.iter().any(reserve::adds_version) => {
+                SpaceClass::New
+            }
+            RowRequest::Write(_) | RowRequest::Accept(_) => SpaceClass::Upkeep,
+            RowRequest::Read(_) | RowRequest::Prepare { .. } | RowRequest::WriteBack(_) => SpaceClass::Upkeep,
         };
         let newest = changes.iter().map(|change| change.after.promised).max();
         let recorder = self.recorder();
@@ -275,8 +282,8 @@ impl Replica {
         }
     }
 
-    /// Whether a key disagrees once `row` is replaced with `after` outside the protocol. It counts as disagreeing if one of its
-    /// rows is corrupt.
+    /// Whether a key disagrees once `row` is replaced with `after` outside the protocol. It counts as disagreeing if
+    /// one of its rows is corrupt.
     pub(super) fn disagrees_with(
         &self,
         epoch: PartitionEpoch,

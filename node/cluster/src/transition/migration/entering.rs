@@ -1,7 +1,7 @@
-//! Opens the partitions that this node has just entered. It serves no request there until it has their gates, fences and
-//! purge watermarks.
+//! Opens the partitions that this node has just entered. It serves no request there until it has their gates, fences
+//! and purge watermarks.
 //!
-//! These are pulled for all partitions at once, ahead of the syncs, which take their time over the rows.
+//! These are pulled for all partitions at once, ahead of the much slower syncs of the rows.
 
 use std::time::Duration;
 
@@ -13,19 +13,19 @@ use trellis_spec::register::Accepted;
 use trellis_spec::row::{Row, RowKey, gate_and_fence_keys};
 
 use super::sharded::Shards;
-use super::{Everything, Interrupted, Movers, Scope, Syncing};
+use super::{Everything, Interrupted, Migrator, PartitionSync, Scope};
 use crate::common::amount::Amount;
-use crate::coordinator::quorum::watched;
-use crate::replica::pull::RowCopied;
+use crate::coordinator::quorum::recorded;
+use crate::replica::pull::CopyOutcome;
 
-/// Partitions that are opened at a time: each takes a small message to a few nodes.
-const OPENED_AT_A_TIME: usize = 256;
+/// The number of partitions that are opened concurrently. Each needs only a small message to a few nodes.
+const CONCURRENT_OPENS: usize = 256;
 /// A pull has no end key, so its page also contains rows that follow the gates. Most partitions have few gates, so the
 /// first page is small, and each further page is larger by a factor.
 const FIRST_PAGE_ROWS: u32 = 4;
 const PAGE_GROWTH: u32 = 8;
 
-impl<S: Scope> Syncing<'_, S> {
+impl<S: Scope> PartitionSync<'_, S> {
     /// Runs [`Sync::entering`] until the partition is open, unless it already is. `timeout` applies to each page.
     pub(super) async fn open(&self, timeout: Duration) -> Result<(), Interrupted> {
         let (replica, at) = (&self.coordinator.replica, self.place.sync_context());
@@ -33,7 +33,7 @@ impl<S: Scope> Syncing<'_, S> {
             return Ok(());
         }
         let sync = Sync::entering(self.sources.clone(), gate_and_fence_keys());
-        let mut protocol = watched::sync(replica.recorder(), sync, Extent::Everything);
+        let mut protocol = recorded::sync(replica.recorder(), sync, Extent::Everything);
         let (mut calls, mut limit) = (FuturesUnordered::new(), FIRST_PAGE_ROWS);
         let mut step = protocol.on(SyncInput::Start);
         loop {
@@ -44,7 +44,7 @@ impl<S: Scope> Syncing<'_, S> {
                     SyncStep::Wait
                 }
                 SyncStep::Wait => {
-                    self.hear(&mut protocol, &mut calls, &mut Shards::default(), timeout)
+                    self.next_step(&mut protocol, &mut calls, &mut Shards::default(), timeout)
                         .await?
                 }
                 SyncStep::Copy(gates) => {
@@ -63,17 +63,18 @@ impl<S: Scope> Syncing<'_, S> {
     async fn store_gates(&self, gates: &[(RowKey, Accepted<Row>)]) -> Result<(), Interrupted> {
         for (key, gate) in gates {
             match self.take(key, gate).await? {
-                RowCopied::Held => {}
-                RowCopied::Taken => self.count(Amount::row(key, gate)),
-                RowCopied::NeedsBody | RowCopied::Promised(_) => return Err(Interrupted::Unreached),
+                CopyOutcome::Held => {}
+                CopyOutcome::Taken => self.count(Amount::row(key, gate)),
+                CopyOutcome::NeedsBody | CopyOutcome::Promised(_) => return Err(Interrupted::Unreached),
             }
         }
         Ok(self.coordinator.replica.copies_durable().await?)
     }
 }
 
-impl Movers {
-    /// Works forever: at every change of what is known of layouts, and again after a pause where something is left.
+impl Migrator {
+    /// Opens new partitions whenever the knowledge of layouts changes, and retries failures after a delay. Never
+    /// returns.
     pub(super) async fn keep_open(&self) {
         let mut changes = self.coordinator.layouts().changes();
         let pause = Duration::from_millis(self.coordinator.limits.sync_pause_ms);
@@ -89,18 +90,18 @@ impl Movers {
         }
     }
 
-    /// Opens what is to be opened now; says how much could not be.
+    /// Opens all partitions that are not open yet. Returns the number of failures.
     async fn open_all(&self) -> usize {
         let entering = self.entering();
         let count = entering.len();
         let opened = futures_util::stream::iter(entering).map(|partition| self.open(partition));
-        let opened = opened.buffer_unordered(OPENED_AT_A_TIME);
+        let opened = opened.buffer_unordered(CONCURRENT_OPENS);
         let opened: usize = opened.filter(|opened| std::future::ready(*opened)).count().await;
         count - opened
     }
 
     async fn open(&self, partition: Partition) -> bool {
-        // Others must not wait long for one whose sources are silent.
+        // A partition whose sources do not reply must not delay the others for long.
         let limit = Duration::from_millis(self.coordinator.limits.request_deadline_ms);
         let opened = match self.syncing(partition, Everything) {
             Ok(sync) => sync.open(limit).await,
@@ -112,7 +113,7 @@ impl Movers {
         opened.is_ok()
     }
 
-    /// Partitions of rows in which this node has a part, and no floor yet.
+    /// The partitions of rows that an active layout assigns to this node, and that have no purge watermark yet.
     fn entering(&self) -> Vec<Partition> {
         let known = self.coordinator.layouts().now();
         let (me, knowledge) = (known.peer.me, &known.peer.knowledge);

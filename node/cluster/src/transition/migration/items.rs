@@ -7,14 +7,14 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use trellis_link::{Lane, SINCE_ITEM_CALLS};
 use trellis_spec::causal::sync::{Pull, SyncStep};
 use trellis_spec::digest::leaves::Digest;
-use trellis_spec::peer::{Answer, Call};
+use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::{NodeId, ReplicaSets, Verdict, Vote};
 
-use super::{Interrupted, Scope, Syncing};
+use super::{Interrupted, PartitionSync, Scope};
 use crate::replica::Payload;
 use crate::replica::items::message::{ItemCall, ItemReply, SourceState};
 
-impl<S: Scope> Syncing<'_, S> {
+impl<S: Scope> PartitionSync<'_, S> {
     /// Imports the items of a quorum of the sources. They are read one after another, so each item is transferred once.
     pub(super) async fn take_over_items(&self) -> Result<(), Interrupted> {
         let (replica, at) = (&self.coordinator.replica, self.place.sync_context());
@@ -36,7 +36,8 @@ impl<S: Scope> Syncing<'_, S> {
         Err(Interrupted::Unreached)
     }
 
-    /// Imports the items of each replica that has a write which this one lacks. Fails unless a quorum was compared.
+    /// Imports the items of each replica that has a write which this one is missing. Fails unless a quorum was
+    /// compared.
     pub(super) async fn repair_items(&self) -> Result<(), Interrupted> {
         let (coordinator, at) = (self.coordinator, self.place.sync_context());
         let (replica, mut sources) = (&coordinator.replica, self.other_replicas().await?);
@@ -47,7 +48,7 @@ impl<S: Scope> Syncing<'_, S> {
             return Ok(());
         }
         // Most differences are writes in flight.
-        coordinator.patience(&self.place).await;
+        coordinator.straggler_timer(&self.place).await;
         for (node, state) in sources.into_iter().filter(|(_, state)| is_needed(state)) {
             let id = replica.start_item_sync(at, ReplicaSets::new(vec![vec![node]]))?;
             let imported = self.import_items(id, node, state).await;
@@ -62,9 +63,9 @@ impl<S: Scope> Syncing<'_, S> {
     /// The states of the other replicas: those of a quorum, and any that follow soon after.
     async fn other_replicas(&self) -> Result<BTreeMap<NodeId, SourceState>, Interrupted> {
         let (coordinator, sets) = (self.coordinator, &self.place.sets);
-        let (me, away) = (coordinator.me(), coordinator.replica.repairs().contact.away(|_| true));
+        let (me, absent) = (coordinator.me(), coordinator.replica.repairs().contact.away(|_| true));
         let mut others = sets.members();
-        others.retain(|node| *node != me && !away.contains(node));
+        others.retain(|node| *node != me && !absent.contains(node));
         let (mut pending, mut states) = (self.source_states(others), BTreeMap::new());
         loop {
             let vote = |node| match node == me || states.contains_key(&node) {
@@ -74,7 +75,7 @@ impl<S: Scope> Syncing<'_, S> {
             let has_quorum = sets.verdict(vote) == Verdict::Reached;
             let wait = match has_quorum {
                 true => Duration::from_millis(coordinator.limits.patience_ms),
-                false => self.step_limit(),
+                false => self.step_timeout(),
             };
             match coordinator.env.timeout(wait, pending.next()).await {
                 Ok(Some((node, state))) => states.extend(state.map(|state| (node, state))),
@@ -94,7 +95,7 @@ impl<S: Scope> Syncing<'_, S> {
 
     async fn source_state(&self, node: NodeId) -> Option<SourceState> {
         let calls = &self.coordinator.calls;
-        if calls.speaks(node, SINCE_ITEM_CALLS) {
+        if calls.supports(node, SINCE_ITEM_CALLS) {
             let ItemReply::Summary(state) = self.request_items(node, ItemCall::Summary).await? else {
                 return None;
             };
@@ -103,8 +104,8 @@ impl<S: Scope> Syncing<'_, S> {
         // An older version has no items. It must still adopt the view, or it could accept some after an upgrade.
         let envelope = self.place.envelope(Call::Leaves(Digest::default()));
         let call = calls.call(node, Lane::Control, envelope, Payload::Nothing);
-        let (answer, _) = self.coordinator.env.timeout(self.step_limit(), call).await.ok()?;
-        (matches!(answer, Answer::Leaves(_)) && !calls.speaks(node, SINCE_ITEM_CALLS)).then(SourceState::default)
+        let (reply, _) = self.coordinator.env.timeout(self.step_timeout(), call).await.ok()?;
+        (matches!(reply, CallReply::Leaves(_)) && !calls.supports(node, SINCE_ITEM_CALLS)).then(SourceState::default)
     }
 
     /// Imports one source, and returns whether that completed the sync.
@@ -136,6 +137,6 @@ impl<S: Scope> Syncing<'_, S> {
 
     async fn request_items(&self, node: NodeId, call: ItemCall) -> Option<ItemReply> {
         let call = self.coordinator.calls.call_items(node, &self.place, &call, None);
-        self.coordinator.env.timeout(self.step_limit(), call).await.ok()?.1
+        self.coordinator.env.timeout(self.step_timeout(), call).await.ok()?.1
     }
 }

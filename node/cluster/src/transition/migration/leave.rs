@@ -1,45 +1,45 @@
-//! Forgets partitions that this node left, and what it held before it came back to one.
+//! Deletes the data of partitions that this node has left, including data from before it re-entered a partition.
 
 use trellis_env::seeded::NodeRules;
 use trellis_spec::layout::{LayoutVersion, Partition};
 use trellis_spec::peer::Peer;
 use trellis_spec::trace::{ClearedStep, Record};
 
-use super::{Interrupted, Movers};
+use super::{Interrupted, Migrator};
 use crate::common::keyspace::PartitionEpoch;
-use crate::layouts::Known;
+use crate::layouts::LayoutSnapshot;
 
-/// Rows removed in one batch. Requests of clients do not wait for more.
+/// The number of rows that are removed in one batch. It bounds the delay for client requests.
 const BATCH_ROWS: usize = 100;
 
-impl Movers {
-    /// Everything that may be forgotten now.
+impl Migrator {
+    /// Deletes the rows and block references that this node no longer needs to keep.
     pub async fn leave(&self) -> Result<(), Interrupted> {
         let known = self.coordinator.layouts().now();
-        self.clear_shelves(&known).await?;
+        self.clear_obsolete_epochs(&known).await?;
         let newest = known.peer.knowledge.newest();
         for partition in newest.into_iter().flat_map(|newest| newest.block_partitions()) {
             let layouts = self.coordinator.layouts().clone();
-            // A newer layout may give the partition back at any moment.
+            // A newer layout may assign the partition to this node again at any time.
             let now = layouts.now();
-            let keeper = self.coordinator.replica.keeper();
-            if may_leave(&now, partition) && keeper.has_any(partition)? {
+            let block_store = self.coordinator.replica.block_store();
+            if may_leave(&now, partition) && block_store.has_any(partition)? {
                 self.record_cleared(&now, partition, None);
                 let may_leave = move || may_leave(&layouts.now(), partition);
-                keeper.leave(partition, may_leave).await?;
+                block_store.leave(partition, may_leave).await?;
             }
         }
         Ok(())
     }
 
-    async fn clear_shelves(&self, known: &Known) -> Result<(), Interrupted> {
+    async fn clear_obsolete_epochs(&self, known: &LayoutSnapshot) -> Result<(), Interrupted> {
         let cells = self.coordinator.replica.cells();
         let mut from = PartitionEpoch {
             partition: Partition(0),
             entered: LayoutVersion(0),
         };
         while let Some(epoch) = cells.next_epoch(from)? {
-            if is_over(known, epoch) {
+            if is_obsolete(known, epoch) {
                 tracing::info!(
                     ?epoch,
                     "removing the rows of a partition that is no longer assigned to this node"
@@ -54,7 +54,7 @@ impl Movers {
         Ok(())
     }
 
-    fn record_cleared(&self, known: &Known, partition: Partition, entered: Option<LayoutVersion>) {
+    fn record_cleared(&self, known: &LayoutSnapshot, partition: Partition, entered: Option<LayoutVersion>) {
         if let Some(recorder) = self.coordinator.replica.recorder() {
             recorder.record(&Record::Cleared(ClearedStep {
                 partition,
@@ -65,16 +65,16 @@ impl Movers {
     }
 }
 
-/// May the rows of a partition's epoch be deleted?
-fn is_over(known: &Known, epoch: PartitionEpoch) -> bool {
+/// Whether the rows of a partition's epoch may be deleted.
+fn is_obsolete(known: &LayoutSnapshot, epoch: PartitionEpoch) -> bool {
     let Peer { me, knowledge } = &known.peer;
     known
         .heard()
-        .is_over::<NodeRules>(knowledge, *me, epoch.partition, epoch.entered)
+        .is_obsolete::<NodeRules>(knowledge, *me, epoch.partition, epoch.entered)
 }
 
-/// May the references to the blocks of a partition be dropped?
-fn may_leave(known: &Known, partition: Partition) -> bool {
+/// Whether the block references of a partition may be dropped.
+fn may_leave(known: &LayoutSnapshot, partition: Partition) -> bool {
     let Peer { me, knowledge } = &known.peer;
     known
         .heard()

@@ -1,24 +1,26 @@
-//! What a node does when layouts follow each other: it syncs the partitions that are new to it, and in the end forgets
-//! those that it left.
+//! Migrates data during a layout transition: syncs the partitions that are new to this node, and finally deletes those
+//! it has left.
 //!
-//! There is nothing to remember but what [`Layouts`](crate::layouts::Layouts) has on disk: a partition is due as long as
-//! this node is not synced for the newest layout that names it. A sync that does not end, for the view rose or
-//! because too few nodes answer, begins again, and finds what it copied before.
+//! The only persistent state is in [`Layouts`](crate::layouts::Layouts): a partition is due until this node is synced
+//! for the newest layout that assigns it. A sync that is interrupted by a view change or by unreachable nodes restarts,
+//! and does not copy the same data again.
 //!
-//! Who holds some of a partition already compares it with what its sources hold ([`Sources::compare`]), and pulls the leaves
-//! that differ. Mostly there are none.
+//! A node that already has data of a partition compares its digests with those of its sources ([`Sources::compare`]),
+//! and pulls only the leaves that differ. Usually there are none.
 //!
-//! The same sync repairs leaves of a partition in which this node may lack something. What is synced is a type ([`Scope`]):
-//! only a sync of [`Everything`], or of what a comparison [`Left`], has an announcement for its outcome.
+//! Anti-entropy repair uses the same sync for the leaves in which data may be missing. The extent of a sync is a type
+//! ([`Scope`]), so that only a sync of [`Everything`], or of the [`RemainingLeaves`] after a comparison, can produce an
+//! announcement.
 
-pub mod blocks;
+pub(crate) mod blocks;
 mod entering;
-mod gap;
-pub mod items;
+pub(crate) mod items;
 mod leave;
-pub mod pace;
+pub(crate) mod rate_limiter;
 mod rows;
+mod scope;
 mod sharded;
+mod unavailable;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,39 +28,42 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use trellis_env::seeded::NodeRules;
 use trellis_env::{Boxed, boxed};
-use trellis_spec::digest::comparison::Summed;
-use trellis_spec::digest::leaves::{Extent, LeafSet};
-use trellis_spec::layout::{Announcement, Compared, GatedRow, Health, LayoutVersion, Partition, Refusal, Sources};
+use trellis_spec::digest::comparison::DigestScope;
+use trellis_spec::digest::leaves::LeafSet;
+use trellis_spec::layout::{
+    Announcement, DigestComparison, GatedRow, Health, LayoutVersion, Partition, Refusal, Sources,
+};
 use trellis_spec::quorum::{Verdict, Vote};
 use trellis_spec::row::BucketId;
 
-use crate::blocks::keeper::KeeperError;
+use crate::blocks::block_store::BlockStoreError;
 use crate::common::amount::Amount;
 use crate::common::keyspace::CellsError;
 use crate::comparison::{compare_now, compare_to_sync};
 use crate::coordinator::Coordinator;
 use crate::coordinator::routing::place::{Place, Spread};
-use crate::inventory::lost::Lost;
-use crate::inventory::moves::Moves;
+use crate::inventory::lost::LostBlocks;
+use crate::inventory::moves::CopyCounter;
 use crate::inventory::workers::{Worker, Workers};
-use crate::layouts::{Known, LayoutsError};
-use crate::replica::fencing::Refused;
-use pace::Pace;
+use crate::layouts::{LayoutSnapshot, LayoutsError};
+use crate::replica::fencing::ReplicaError;
+use rate_limiter::RateLimiter;
+use scope::{Everything, Purpose, RemainingLeaves, Scope, SuspectLeaves};
 
-/// Why a sync did not end. It begins again.
+/// The reason why a sync did not finish. It will be retried.
 #[derive(Debug, thiserror::Error)]
 pub enum Interrupted {
     #[error("a newer layout arrived or an older one was retired; the sync will restart")]
     ViewRose,
     #[error("too few nodes respond")]
     Unreached,
-    /// A block that was acknowledged, or may have been, is missing at all who answer.
+    /// No reachable node has a block that was, or may have been, acknowledged.
     #[error("{why}")]
     BlockMissing {
-        /// Whose it is, and how that ends.
+        /// An explanation for the operator.
         why: String,
-        /// Those that are at no node at all.
-        lost: Lost,
+        /// The blocks that no node has, reachable or not.
+        lost: LostBlocks,
     },
     #[error("the disk is full")]
     Full,
@@ -67,28 +72,28 @@ pub enum Interrupted {
     #[error(transparent)]
     Cells(#[from] CellsError),
     #[error(transparent)]
-    Keeper(#[from] KeeperError),
+    BlockStore(#[from] BlockStoreError),
     #[error(transparent)]
-    Refused(#[from] Refused),
+    Refused(#[from] ReplicaError),
     #[error(transparent)]
     Layouts(#[from] LayoutsError),
 }
 
 impl Interrupted {
-    /// Did the view rise? During a copy, this node's own replica is the first to notice.
-    fn is_of_view(&self) -> bool {
+    /// Whether the view has changed. During a copy, this node's own replica detects that first.
+    fn is_view_change(&self) -> bool {
         matches!(
             self,
-            Interrupted::ViewRose | Interrupted::Refused(Refused::StaleView(Refusal::Stale(_)))
+            Interrupted::ViewRose | Interrupted::Refused(ReplicaError::StaleView(Refusal::Stale(_)))
         )
     }
 
-    /// Is it for want of room?
+    /// Whether the cause is a full disk.
     pub fn is_full(&self) -> bool {
         match self {
             Interrupted::Full => true,
             Interrupted::Cells(error) => error.is_full(),
-            Interrupted::Keeper(error) => error.is_full(),
+            Interrupted::BlockStore(error) => error.is_full(),
             Interrupted::Refused(refused) => refused.is_full(),
             Interrupted::ViewRose | Interrupted::Unreached | Interrupted::BlockMissing { .. } => false,
             Interrupted::Gated | Interrupted::Layouts(_) => false,
@@ -96,147 +101,79 @@ impl Interrupted {
     }
 }
 
-/// Knows what becomes of buckets.
+/// Resolves bucket deletions that block a sync.
 pub trait Gatekeeper: Send + Sync {
-    /// A gate keeps a row of this bucket from being settled: is the bucket gone? A deletion that was abandoned is undone,
-    /// so that the row does not wait forever.
+    /// Determines whether a bucket is deleted, when its gate prevents a row from being settled. An abandoned deletion
+    /// is undone, so that the row does not wait forever.
     fn behind_gate(&self, bucket: BucketId) -> Boxed<'_, GatedRow>;
 }
 
-/// See the module.
-pub struct Movers {
+/// The background worker that syncs partitions for new layouts, and deletes the partitions that this node has left.
+pub struct Migrator {
     coordinator: Arc<Coordinator>,
     gatekeeper: Arc<dyn Gatekeeper>,
-    pace: Arc<Pace>,
-    moves: Arc<Moves>,
+    rate_limiter: Arc<RateLimiter>,
+    counter: Arc<CopyCounter>,
     worker: Worker,
 }
 
-/// One partition that this node syncs, under one view.
-struct Syncing<'a, S> {
+/// The sync of one partition under one view.
+struct PartitionSync<'a, S> {
     coordinator: &'a Coordinator,
     gatekeeper: &'a dyn Gatekeeper,
-    pace: &'a Pace,
-    moves: &'a Moves,
+    rate_limiter: &'a RateLimiter,
+    counter: &'a CopyCounter,
     worker: Worker,
     sources: Sources,
     place: Place,
     scope: S,
 }
 
-/// How much of a partition is synced, and what follows from that.
-trait Scope: Send + Sync {
-    /// What comes of it.
-    type Outcome;
-    /// Why it is synced.
-    const PURPOSE: Purpose;
-
-    /// How much is pulled, settled and copied.
-    fn extent(&self) -> Extent;
-
-    /// What follows when that is done; `said` is what would follow if it was everything.
-    fn outcome(&self, said: Announcement) -> Self::Outcome;
-}
-
-/// Why a partition is synced.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Purpose {
-    /// It is new here: everything that older owners refer to is taken over.
-    Transition,
-    /// It may lack something: references whose version is dead are not brought back.
-    Repair,
-}
-
-/// All of it, for it is new here.
-struct Everything;
-
-/// What a comparison under the same view left to be pulled.
-struct Left(LeafSet);
-
-/// Leaves in which something may be missing here. That they are whole says nothing of the others.
-struct Doubtful(LeafSet);
-
-impl Scope for Everything {
-    type Outcome = Announcement;
-    const PURPOSE: Purpose = Purpose::Transition;
-
-    fn extent(&self) -> Extent {
-        Extent::Everything
-    }
-
-    fn outcome(&self, said: Announcement) -> Announcement {
-        said
-    }
-}
-
-impl Scope for Left {
-    type Outcome = Announcement;
-    const PURPOSE: Purpose = Purpose::Transition;
-
-    fn extent(&self) -> Extent {
-        Extent::Leaves(self.0)
-    }
-
-    fn outcome(&self, said: Announcement) -> Announcement {
-        said
-    }
-}
-
-impl Scope for Doubtful {
-    type Outcome = ();
-    const PURPOSE: Purpose = Purpose::Repair;
-
-    fn extent(&self) -> Extent {
-        Extent::Leaves(self.0)
-    }
-
-    fn outcome(&self, _: Announcement) {}
-}
-
-impl Movers {
-    /// Those of the coordinator's node.
+impl Migrator {
+    /// Creates the migrator of the coordinator's node.
     pub fn new(coordinator: Arc<Coordinator>, gatekeeper: Arc<dyn Gatekeeper>) -> Self {
-        Movers {
+        Migrator {
             coordinator,
             gatekeeper,
-            pace: Arc::default(),
-            moves: Arc::default(),
+            rate_limiter: Arc::default(),
+            counter: Arc::default(),
             worker: Worker::Migration,
         }
     }
 
-    /// The same hands, for the work of another, which is counted apart.
-    pub fn of(&self, worker: Worker, moves: Arc<Moves>) -> Self {
-        Movers {
+    /// A migrator that shares this one's bandwidth limit, and reports its progress as another worker.
+    pub fn of(&self, worker: Worker, counter: Arc<CopyCounter>) -> Self {
+        Migrator {
             coordinator: self.coordinator.clone(),
             gatekeeper: self.gatekeeper.clone(),
-            pace: self.pace.clone(),
-            moves,
+            rate_limiter: self.rate_limiter.clone(),
+            counter,
             worker,
         }
     }
 
     /// Syncs these leaves of a partition from its own replicas.
     pub async fn repair(&self, partition: Partition, leaves: LeafSet) -> Result<(), Interrupted> {
-        let sync = self.syncing(partition, Doubtful(leaves))?;
+        let sync = self.syncing(partition, SuspectLeaves(leaves))?;
         sync.measure().await;
         sync.run().await
     }
 
-    /// Imports the K2V items that this node lacks from the other replicas of a partition.
+    /// Imports the K2V items that this node is missing from the other replicas of a partition.
     #[boxed]
     pub(crate) async fn repair_items(&self, partition: Partition) -> Result<(), Interrupted> {
-        self.syncing(partition, Doubtful(LeafSet::default()))?
+        self.syncing(partition, SuspectLeaves(LeafSet::default()))?
             .repair_items()
             .await
     }
 
-    /// Works forever. Gates and floors come before rows, of all partitions at once: until this node has them, clients wait.
+    /// Runs forever. The gates and purge watermarks of all partitions are copied ahead of the rows, because clients
+    /// wait for them.
     pub async fn run(self) {
         futures_util::future::join(self.keep_open(), self.keep_synced()).await;
     }
 
-    /// At every change of what is known of layouts, and again after a pause where something is left.
+    /// Syncs whenever the knowledge of layouts changes, and retries remaining work after a delay.
     async fn keep_synced(&self) {
         let mut changes = self.coordinator.layouts().changes();
         let limits = &self.coordinator.limits;
@@ -248,13 +185,14 @@ impl Movers {
             changes.mark_unchanged();
             let left = self.work().await;
             let changed = changes.changed();
-            // What came too late to be left with the rest is found with the next look.
+            // An idle run removes data that arrived after its partition was deleted.
             let pause = if left == 0 { idle } else { pause };
             let _ = self.coordinator.env.timeout(pause, changed).await;
         }
     }
 
-    /// Syncs what is due, and leaves what may be left; says how much is left to do.
+    /// Syncs the partitions that are due, and deletes those that this node has left. Returns the number of failed
+    /// tasks.
     pub async fn work(&self) -> usize {
         let due = due(&self.coordinator.layouts().now());
         self.begin(&due);
@@ -262,7 +200,7 @@ impl Movers {
         let synced = syncs.buffer_unordered(self.coordinator.limits.sync_parallelism);
         let synced: usize = synced.filter(|synced| std::future::ready(*synced)).count().await;
         if synced > 0 && synced == due.len() {
-            // Nothing has been compared since the layout came, and what earlier runs synced is not due any more.
+            // No partition has been compared under the new layout, including those that earlier runs synced.
             compare_now(&self.coordinator.replica);
         }
         let mut left = due.len() - synced;
@@ -274,7 +212,7 @@ impl Movers {
         left
     }
 
-    /// A run without anything to do is none.
+    /// Reports the start of a run, unless there is no work.
     fn begin(&self, due: &[Partition]) {
         if !due.is_empty() {
             self.workers()
@@ -298,14 +236,14 @@ impl Movers {
         &self.coordinator.replica.repairs().workers
     }
 
-    /// Syncs one partition; says whether it is done.
+    /// Syncs one partition, and returns whether it succeeded.
     pub async fn sync(&self, partition: Partition) -> bool {
         self.workers().enter(&self.coordinator.env, self.worker, partition);
         let done = match self.take_over(partition).await {
-            Ok(said) => self
+            Ok(announcement) => self
                 .coordinator
                 .layouts()
-                .hear_synced(&[said])
+                .hear_synced(&[announcement])
                 .map_err(Interrupted::from),
             Err(interrupted) => Err(interrupted),
         };
@@ -323,13 +261,13 @@ impl Movers {
         }
     }
 
-    /// Gets everything that was acknowledged of a partition under older layouts. When the view rises, it begins again at once:
-    /// other partitions may take hours.
+    /// Copies all data of a partition that was acknowledged under older layouts. After a view change it restarts
+    /// immediately, because the next run may be hours away.
     async fn take_over(&self, partition: Partition) -> Result<Announcement, Interrupted> {
         loop {
             let taken = self.try_to_take_over(partition).await;
             let is_due = || is_due(&self.coordinator.layouts().now(), partition);
-            if !taken.as_ref().is_err_and(Interrupted::is_of_view) || !is_due() {
+            if !taken.as_ref().is_err_and(Interrupted::is_view_change) || !is_due() {
                 return taken;
             }
         }
@@ -338,8 +276,8 @@ impl Movers {
     #[boxed]
     async fn try_to_take_over(&self, partition: Partition) -> Result<Announcement, Interrupted> {
         let sync = self.syncing(partition, Everything)?;
-        // Others wait for their turn that can be synced.
-        if sync.is_vain() {
+        // Fails early, so that partitions which can be synced do not have to wait.
+        if sync.has_no_quorum() {
             return Err(Interrupted::Unreached);
         }
         sync.measure().await;
@@ -351,23 +289,23 @@ impl Movers {
         };
         match compared.on_raised() {
             Some(synced) => Ok(synced.announcement()),
-            None => sync.of(Left(*compared.left())).run().await,
+            None => sync.of(RemainingLeaves(*compared.left())).run().await,
         }
     }
 
-    /// A sync under the view of now.
-    fn syncing<S: Scope>(&self, partition: Partition, scope: S) -> Result<Syncing<'_, S>, Interrupted> {
+    /// Prepares a sync under the current view.
+    fn syncing<S: Scope>(&self, partition: Partition, scope: S) -> Result<PartitionSync<'_, S>, Interrupted> {
         let known = self.coordinator.layouts().now();
         let sources = Sources::of::<NodeRules>(&known.peer.knowledge, known.peer.me, partition, Health::Whole);
         let place = self.coordinator.place_of(partition, Spread::Majorities);
         if place.view != sources.view() {
             return Err(Interrupted::ViewRose);
         }
-        Ok(Syncing {
+        Ok(PartitionSync {
             coordinator: &self.coordinator,
             gatekeeper: &*self.gatekeeper,
-            pace: &self.pace,
-            moves: &self.moves,
+            rate_limiter: &self.rate_limiter,
+            counter: &self.counter,
             worker: self.worker,
             sources,
             place,
@@ -376,14 +314,14 @@ impl Movers {
     }
 }
 
-impl<'a, S: Scope> Syncing<'a, S> {
-    /// The same under the same view, for another part.
-    fn of<T>(self, scope: T) -> Syncing<'a, T> {
-        Syncing {
+impl<'a, S: Scope> PartitionSync<'a, S> {
+    /// The same sync, under the same view, with another scope.
+    fn of<T>(self, scope: T) -> PartitionSync<'a, T> {
+        PartitionSync {
             coordinator: self.coordinator,
             gatekeeper: self.gatekeeper,
-            pace: self.pace,
-            moves: self.moves,
+            rate_limiter: self.rate_limiter,
+            counter: self.counter,
             worker: self.worker,
             sources: self.sources,
             place: self.place,
@@ -391,30 +329,30 @@ impl<'a, S: Scope> Syncing<'a, S> {
         }
     }
 
-    /// Did so many sources give no answer when they were last asked that no majority is left of some set?
-    fn is_vain(&self) -> bool {
-        let away = self.coordinator.replica.repairs().contact.away(|_| true);
-        let vote = |node| match away.contains(&node) {
+    /// Whether so many sources failed their latest request that some replica set has no majority left.
+    fn has_no_quorum(&self) -> bool {
+        let absent = self.coordinator.replica.repairs().contact.away(|_| true);
+        let vote = |node| match absent.contains(&node) {
             true => Vote::No,
             false => Vote::Open,
         };
         self.sources.pulled_sets().verdict(vote) == Verdict::Impossible
     }
 
-    /// From the first page to what follows.
+    /// Runs the sync to completion.
     async fn run(&self) -> Result<S::Outcome, Interrupted> {
         let (replica, partition) = (&self.coordinator.replica, self.place.partition);
         if replica.is_of_blocks(partition) {
             return self.blocks().await;
         }
-        // Nothing is forgotten where what was pulled before may still be copied.
-        let _inflow = replica.inflows.begin(partition);
+        // No tombstone may be purged while older pulled values can still be copied.
+        let _inflow = replica.active_pulls.begin(partition);
         self.rows().await
     }
 
-    /// What is left to be pulled, with the floors of the sources taken; nothing if that is not known, or this node holds
-    /// nothing yet.
-    async fn compare(&self) -> Result<Option<Compared>, Interrupted> {
+    /// Compares digests with the sources, and adopts their purge watermarks. Returns the leaves to pull, or `None` if
+    /// the comparison fails or this node has no data yet.
+    async fn compare(&self) -> Result<Option<DigestComparison>, Interrupted> {
         let (coordinator, place) = (self.coordinator, &self.place);
         let held = coordinator.replica.repairs().copies.held(place.partition);
         if held.is_none_or(|held| held.amount == Amount::default()) {
@@ -430,7 +368,7 @@ impl<'a, S: Scope> Syncing<'a, S> {
         Ok(compared)
     }
 
-    /// Has this node's view risen since the sync began?
+    /// Fails if this node's view has changed since the sync started.
     fn check_view(&self) -> Result<(), Interrupted> {
         match self.coordinator.moved(&self.place) {
             Some(_) => Err(Interrupted::ViewRose),
@@ -438,30 +376,30 @@ impl<'a, S: Scope> Syncing<'a, S> {
         }
     }
 
-    /// How much is here already? Only so can be said how much is missing.
+    /// Counts the local data of the partition, from which the status estimates how much is missing.
     async fn measure(&self) {
         let (replica, place) = (&self.coordinator.replica, &self.place);
         let held = replica.repairs().copies.held(place.partition);
         if held.is_none_or(|held| held.layout != place.view.hi) {
-            // What keeps it from being counted keeps it from being synced.
-            _ = replica.tree(place.sync_context(), Summed::ALL_ROWS).await;
+            // Any error also fails the sync, which reports it.
+            _ = replica.tree(place.sync_context(), DigestScope::ALL_ROWS).await;
         }
     }
 
     /// Adds a copy to the progress reports.
     fn count(&self, amount: Amount) {
         let (repairs, partition) = (self.coordinator.replica.repairs(), self.place.partition);
-        self.moves.add(amount);
+        self.counter.add(amount);
         repairs.workers.copied(self.worker, partition, amount);
-        repairs.copies.note_copied(partition, amount);
+        repairs.copies.record_copy(partition, amount);
     }
 
-    /// So much was copied. Returns when more may be.
+    /// Counts a copy, and waits until the bandwidth limit allows the next one.
     async fn copied(&self, amount: Amount) {
         self.count(amount);
-        let turn = self.pace.turn(self.coordinator, amount);
-        while let Some(wait) = self.pace.wait(self.coordinator, turn) {
-            // Whatever comes next is refused then, and the sync begins again.
+        let slot = self.rate_limiter.reserve(self.coordinator, amount);
+        while let Some(wait) = self.rate_limiter.wait(self.coordinator, slot) {
+            // The next step will be rejected, which restarts the sync.
             if self.check_view().is_err() {
                 return;
             }
@@ -469,13 +407,13 @@ impl<'a, S: Scope> Syncing<'a, S> {
         }
     }
 
-    fn step_limit(&self) -> Duration {
+    fn step_timeout(&self) -> Duration {
         Duration::from_millis(self.coordinator.limits.block_deadline_ms)
     }
 }
 
 /// The partitions that this node has to sync for the newest layout.
-fn due(known: &Known) -> Vec<Partition> {
+fn due(known: &LayoutSnapshot) -> Vec<Partition> {
     let all = known
         .peer
         .knowledge
@@ -485,7 +423,7 @@ fn due(known: &Known) -> Vec<Partition> {
     all.filter(|partition| is_due(known, *partition)).collect()
 }
 
-fn is_due(known: &Known, partition: Partition) -> bool {
+fn is_due(known: &LayoutSnapshot, partition: Partition) -> bool {
     let me = known.peer.me;
     known.peer.knowledge.newest().is_some_and(|newest| {
         let is_first = newest.version == LayoutVersion(1);

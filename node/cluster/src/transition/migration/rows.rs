@@ -1,7 +1,6 @@
 //! Drives [`trellis_spec::layout::Sync`] for one partition of rows.
 //!
-//! Sources send heads. A row that this node already holds costs no more than that; the body of one that it lacks is
-//! fetched when it is copied.
+//! Sources send only metadata. An inline body is fetched separately, and only if this node is missing the row.
 
 use std::time::Duration;
 
@@ -11,33 +10,33 @@ use trellis_env::Boxed;
 use trellis_link::Lane;
 use trellis_spec::digest::leaves::Extent;
 use trellis_spec::layout::{GatedRow, Sync, SyncInput, SyncStep};
-use trellis_spec::peer::{Answer, Call};
+use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::NodeId;
-use trellis_spec::register::{Accepted, Ask, Audience};
+use trellis_spec::register::{Accepted, Audience, RoundRequest};
 use trellis_spec::row::{Row, RowKey, bucket_of, gate_of};
 use trellis_spec::stamp::Stamp;
 
 use super::sharded::Shards;
-use super::{Interrupted, Scope, Syncing};
+use super::{Interrupted, PartitionSync, Scope};
 use crate::common::amount::Amount;
 use crate::coordinator::Contention;
+use crate::coordinator::quorum::recorded::{self, RecordedSync};
 use crate::coordinator::quorum::retry::Tries;
-use crate::coordinator::quorum::watched::{self, WatchedSync};
 use crate::replica::Payload;
-use crate::replica::pull::RowCopied;
+use crate::replica::pull::CopyOutcome;
 
 type Step = SyncStep<RowKey, Row>;
-type Heard = (u32, NodeId, Answer);
-type Calls = FuturesUnordered<Boxed<'static, Heard>>;
+type SourceReply = (u32, NodeId, CallReply);
+type Calls = FuturesUnordered<Boxed<'static, SourceReply>>;
 
-/// Bodies fetched at a time.
-const BODIES_AT_A_TIME: usize = 8;
+/// The number of inline bodies that are fetched concurrently.
+const CONCURRENT_BODIES: usize = 8;
 
-impl<S: Scope> Syncing<'_, S> {
-    /// From the first page to what follows.
-    pub async fn rows(&self) -> Result<S::Outcome, Interrupted> {
+impl<S: Scope> PartitionSync<'_, S> {
+    /// Pulls, settles and copies the rows, page by page.
+    pub(super) async fn rows(&self) -> Result<S::Outcome, Interrupted> {
         let (recorder, extent) = (self.coordinator.replica.recorder(), self.scope.extent());
-        let mut protocol = watched::sync(recorder, Sync::new(self.sources.clone()), extent);
+        let mut protocol = recorded::sync(recorder, Sync::new(self.sources.clone()), extent);
         let mut calls = Calls::new();
         let mut tries = Tries::new(self.coordinator.env.clock.monotonic());
         let (mut stamp, mut settled) = (Stamp::ZERO, None);
@@ -52,8 +51,8 @@ impl<S: Scope> Syncing<'_, S> {
                     calls = self.pull_from_all(round, extent, from.as_ref(), self.page_limit());
                     SyncStep::Wait
                 }
-                SyncStep::Ask(key, ask) => {
-                    calls.extend(self.settle_at_all(&key, &ask));
+                SyncStep::Ask(key, round_request) => {
+                    calls.extend(self.settle_at_all(&key, &round_request));
                     SyncStep::Wait
                 }
                 SyncStep::Raise(floor) => {
@@ -72,45 +71,45 @@ impl<S: Scope> Syncing<'_, S> {
                     if settling == settled {
                         self.coordinator.pause(&mut tries, Contention::Expected).await;
                     } else {
-                        // Another row: nobody is known to compete for it.
+                        // This is a different row, with no known contention.
                         tries = Tries::new(self.coordinator.env.clock.monotonic());
                         settled = settling;
                     }
                     stamp = self.coordinator.stamp(above.max(stamp));
                     protocol.on(SyncInput::Again(stamp))
                 }
-                SyncStep::Gated(key) => match self.fate(&key).await {
+                SyncStep::Gated(key) => match self.bucket_state(&key).await {
                     GatedRow::BucketGone => protocol.on(SyncInput::Gated(GatedRow::BucketGone)),
-                    // Until then there is other work to do.
+                    // Other partitions are synced until the deletion is decided.
                     GatedRow::BucketThere => return Err(Interrupted::Gated),
                 },
                 SyncStep::Wait => {
-                    self.hear(&mut protocol, &mut calls, &mut shards, self.step_limit())
+                    self.next_step(&mut protocol, &mut calls, &mut shards, self.step_timeout())
                         .await?
                 }
             };
         }
     }
 
-    /// Waits for at most `timeout` until there is something to do.
-    pub(super) async fn hear(
+    /// Passes replies to the protocol until it returns a step other than `Wait`, for at most `timeout`.
+    pub(super) async fn next_step(
         &self,
-        protocol: &mut WatchedSync<'_>,
+        protocol: &mut RecordedSync<'_>,
         calls: &mut Calls,
         shards: &mut Shards,
         timeout: Duration,
     ) -> Result<Step, Interrupted> {
         let mut deadline = self.coordinator.env.clock.sleep(timeout);
-        let mut patience = self.coordinator.patience(&self.place);
+        let mut straggler_timeout = self.coordinator.straggler_timer(&self.place);
         loop {
             let step = tokio::select! {
                 biased;
-                Some((round, node, answer)) = calls.next() => match shards.redirects(protocol.settling(), &answer) {
+                Some((round, node, reply)) = calls.next() => match shards.redirects(protocol.settling(), &reply) {
                     true => SyncStep::Again { above: Stamp::ZERO },
-                    false => self.on_answer(protocol, round, node, answer),
+                    false => self.on_reply(protocol, round, node, reply),
                 },
-                () = &mut patience => {
-                    patience = self.coordinator.patience(&self.place);
+                () = &mut straggler_timeout => {
+                    straggler_timeout = self.coordinator.straggler_timer(&self.place);
                     protocol.on(SyncInput::Patience)
                 }
                 () = &mut deadline => return Err(Interrupted::Unreached),
@@ -122,31 +121,31 @@ impl<S: Scope> Syncing<'_, S> {
         }
     }
 
-    fn on_answer(&self, protocol: &mut WatchedSync<'_>, round: u32, node: NodeId, answer: Answer) -> Step {
-        match answer {
-            Answer::Pulled(pulled) => protocol.on(SyncInput::Pulled(round, node, pulled)),
-            Answer::Row { reply, .. } => {
+    fn on_reply(&self, protocol: &mut RecordedSync<'_>, round: u32, node: NodeId, reply: CallReply) -> Step {
+        match reply {
+            CallReply::Pulled(pulled) => protocol.on(SyncInput::Pulled(round, node, pulled)),
+            CallReply::Row { reply, .. } => {
                 self.coordinator.observe(&reply);
                 protocol.on(SyncInput::Reply(round, node, reply))
             }
-            Answer::Refused(_)
-            | Answer::Scanned(_)
-            | Answer::Summaries(_)
-            | Answer::Deleted(_)
-            | Answer::Stored
-            | Answer::NeedData => SyncStep::Wait,
-            Answer::Block | Answer::NoBlock | Answer::References { .. } => SyncStep::Wait,
-            Answer::Key { .. } | Answer::Current(_) | Answer::Versions { .. } => SyncStep::Wait,
-            Answer::Searched(_) | Answer::CurrentHeads(_) => SyncStep::Wait,
-            Answer::Digest { .. } | Answer::Leaves(_) | Answer::Items { .. } => SyncStep::Wait,
-            Answer::Resharded { .. } | Answer::Move(_) | Answer::Local(_) => SyncStep::Wait,
-            Answer::Reported(_) | Answer::Forgotten(_) | Answer::Full | Answer::Failed => SyncStep::Wait,
+            CallReply::Refused(_)
+            | CallReply::Scanned(_)
+            | CallReply::Summaries(_)
+            | CallReply::Deleted(_)
+            | CallReply::Stored
+            | CallReply::NeedData => SyncStep::Wait,
+            CallReply::Block | CallReply::NoBlock | CallReply::References { .. } => SyncStep::Wait,
+            CallReply::Key { .. } | CallReply::Current(_) | CallReply::Versions { .. } => SyncStep::Wait,
+            CallReply::Searched(_) | CallReply::CurrentHeads(_) => SyncStep::Wait,
+            CallReply::Digest { .. } | CallReply::Leaves(_) | CallReply::Items { .. } => SyncStep::Wait,
+            CallReply::Resharded { .. } | CallReply::Move(_) | CallReply::Local(_) => SyncStep::Wait,
+            CallReply::Reported(_) | CallReply::Forgotten(_) | CallReply::Full | CallReply::Failed => SyncStep::Wait,
         }
     }
 
-    /// Raises this node's floor, durably. That would open the partition, so the gates and fences are stored first.
+    /// Durably raises this node's purge watermark. That opens the partition, so the gates and fences are stored first.
     pub(crate) async fn raise(&self, floor: Stamp) -> Result<(), Interrupted> {
-        Box::pin(self.open(self.step_limit())).await?;
+        Box::pin(self.open(self.step_timeout())).await?;
         let at = self.place.sync_context();
         Ok(self.coordinator.replica.raise_floor(at, floor).await?)
     }
@@ -162,11 +161,11 @@ impl<S: Scope> Syncing<'_, S> {
             if node != self.coordinator.me() || self.sources.is_only_source() {
                 return called;
             }
-            // What this node lacks is copied where the others agree on it. Its own answer makes it a row in flight, to be
-            // settled, and is needed only where too few others answer.
-            let patience = self.coordinator.patience(&self.place);
-            let last: Boxed<'static, Heard> = Box::pin(async move {
-                patience.await;
+            // A missing row is copied directly if the other replicas agree on it. This node's own reply would force the
+            // row to be settled, so it is delayed, and matters only if too few others reply.
+            let straggler_timeout = self.coordinator.straggler_timer(&self.place);
+            let last: Boxed<'static, SourceReply> = Box::pin(async move {
+                straggler_timeout.await;
                 called.await
             });
             last
@@ -174,8 +173,8 @@ impl<S: Scope> Syncing<'_, S> {
         self.sources.pulled().into_iter().map(pull).collect()
     }
 
-    fn settle_at_all(&self, key: &RowKey, ask: &Ask<Row>) -> Vec<Boxed<'static, Heard>> {
-        let nodes = match ask.audience {
+    fn settle_at_all(&self, key: &RowKey, round_request: &RoundRequest<Row>) -> Vec<Boxed<'static, SourceReply>> {
+        let nodes = match round_request.audience {
             Audience::All => self.sources.settled(),
             Audience::One(node) => vec![node],
         };
@@ -183,69 +182,69 @@ impl<S: Scope> Syncing<'_, S> {
             let call = Call::Row {
                 key: key.clone(),
                 gate: gate_of(key),
-                request: ask.request.clone(),
+                request: round_request.request.clone(),
             };
-            self.call(ask.round, node, Lane::Control, call)
+            self.call(round_request.round, node, Lane::Control, call)
         };
         nodes.into_iter().map(settle).collect()
     }
 
-    fn call(&self, round: u32, node: NodeId, lane: Lane, call: Call) -> Boxed<'static, Heard> {
+    fn call(&self, round: u32, node: NodeId, lane: Lane, call: Call) -> Boxed<'static, SourceReply> {
         let envelope = self.place.envelope(call);
-        let answered = self.coordinator.call(node, lane, envelope, Payload::Nothing);
-        Box::pin(async move { (round, node, answered.await.0) })
+        let pending = self.coordinator.call(node, lane, envelope, Payload::Nothing);
+        Box::pin(async move { (round, node, pending.await.0) })
     }
 
-    /// Takes settled rows into the own ones; those that a promise keeps out are to be settled above it.
+    /// Stores settled rows locally. Returns those that a promise rejects, which must be settled above that promise.
     async fn copy_all(&self, rows: Vec<(RowKey, Accepted<Row>)>) -> Result<Vec<(RowKey, Stamp)>, Interrupted> {
         let copies = rows.into_iter().map(|(key, held)| self.copy(key, held));
-        let mut copied = futures_util::stream::iter(copies).buffer_unordered(BODIES_AT_A_TIME);
+        let mut copied = futures_util::stream::iter(copies).buffer_unordered(CONCURRENT_BODIES);
         let mut blocked = Vec::new();
-        while let Some(kept_out) = copied.next().await {
-            blocked.extend(kept_out?);
+        while let Some(rejected) = copied.next().await {
+            blocked.extend(rejected?);
         }
-        // What was copied is durable before anything follows from it.
+        // The copies must be durable before the protocol continues.
         self.coordinator.replica.copies_durable().await?;
         Ok(blocked)
     }
 
     async fn copy(&self, key: RowKey, held: Accepted<Row>) -> Result<Option<(RowKey, Stamp)>, Interrupted> {
         match self.take(&key, &held).await? {
-            RowCopied::Held => Ok(None),
-            RowCopied::Taken => {
+            CopyOutcome::Held => Ok(None),
+            CopyOutcome::Taken => {
                 self.copied(Amount::row(&key, &held)).await;
                 Ok(None)
             }
-            RowCopied::Promised(above) => Ok(Some((key, above))),
-            RowCopied::NeedsBody => match self.whole(&key, &held).await {
-                Some(whole) => match self.take(&key, &whole).await? {
-                    RowCopied::Held | RowCopied::NeedsBody => Ok(None),
-                    RowCopied::Taken => {
-                        self.copied(Amount::row(&key, &whole)).await;
+            CopyOutcome::Promised(above) => Ok(Some((key, above))),
+            CopyOutcome::NeedsBody => match self.fetch_body(&key, &held).await {
+                Some(with_body) => match self.take(&key, &with_body).await? {
+                    CopyOutcome::Held | CopyOutcome::NeedsBody => Ok(None),
+                    CopyOutcome::Taken => {
+                        self.copied(Amount::row(&key, &with_body)).await;
                         Ok(None)
                     }
-                    RowCopied::Promised(above) => Ok(Some((key, above))),
+                    CopyOutcome::Promised(above) => Ok(Some((key, above))),
                 },
-                // It was replaced meanwhile: what is there now is settled like any row in flight.
+                // The value has been replaced since it was pulled, so the row is settled like any row in flight.
                 None => Ok(Some((key, held.ballot))),
             },
         }
     }
 
-    pub(super) async fn take(&self, key: &RowKey, held: &Accepted<Row>) -> Result<RowCopied, Interrupted> {
+    pub(super) async fn take(&self, key: &RowKey, held: &Accepted<Row>) -> Result<CopyOutcome, Interrupted> {
         let copied = self.coordinator.replica.copy(self.place.sync_context(), key, held);
         Ok(copied.await?)
     }
 
-    /// The same value with its body, from any node that still has it.
-    async fn whole(&self, key: &RowKey, held: &Accepted<Row>) -> Option<Accepted<Row>> {
+    /// Fetches the same value with its inline body from any node that still has it.
+    async fn fetch_body(&self, key: &RowKey, held: &Accepted<Row>) -> Option<Accepted<Row>> {
         for node in self.coordinator.nearest_first(self.sources.pulled()) {
             if node == self.coordinator.me() {
                 continue;
             }
             if let Some(found) = self
                 .coordinator
-                .fetch_stored(&self.place, node, key, self.step_limit())
+                .fetch_stored(&self.place, node, key, self.step_timeout())
                 .await
                 && found.ballot == held.ballot
                 && found.op == held.op
@@ -257,8 +256,8 @@ impl<S: Scope> Syncing<'_, S> {
         None
     }
 
-    /// What became of the bucket of a row that its gate keeps from being settled.
-    async fn fate(&self, key: &RowKey) -> GatedRow {
+    /// Whether the bucket still exists whose gate prevents this row from being settled.
+    async fn bucket_state(&self, key: &RowKey) -> GatedRow {
         match bucket_of(key) {
             Some(bucket) => self.gatekeeper.behind_gate(bucket).await,
             None => GatedRow::BucketThere,

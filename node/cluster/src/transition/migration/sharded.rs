@@ -1,25 +1,25 @@
 //! Settles the rows of a sharded bucket during a sync or a repair ([`ShardMap::repair_route`]).
 //!
-//! The replicas of one partition cannot settle such a row among themselves, because another shard may serve it. The row is
-//! settled like a client's request instead, and the chosen value is then copied here.
+//! The replicas of one partition cannot settle such a row among themselves, because another shard may serve it. The row
+//! is settled like a client's request instead, and the chosen value is then copied here.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use trellis_env::seeded::NodeRules;
 use trellis_spec::layout::GatedRow;
-use trellis_spec::peer::Answer;
+use trellis_spec::peer::CallReply;
 use trellis_spec::register::SettleOutcome;
 use trellis_spec::row::{BucketId, RowKey};
 use trellis_spec::shard::{ShardId, ShardMap, position, relocate, shard_of_row};
 use trellis_spec::stamp::Stamp;
 
-use super::{Interrupted, Scope, Syncing};
+use super::{Interrupted, PartitionSync, Scope};
 use crate::coordinator::Contention;
 use crate::coordinator::routing::place::Spread;
-use crate::replica::pull::RowCopied;
+use crate::replica::pull::CopyOutcome;
 
-/// What one sync has learned about shards.
+/// The information about shards that one sync has collected.
 #[derive(Default)]
 pub(super) struct Shards {
     /// The buckets of the shards whose fences have rejected a request. This node may not have those fences yet.
@@ -33,9 +33,9 @@ impl Shards {
         self.maps.clear();
     }
 
-    /// Whether the answer shows that the row which is being settled belongs to a shard.
-    pub(super) fn redirects(&mut self, settling: Option<&RowKey>, answer: &Answer) -> bool {
-        let Answer::Resharded { bucket, shard, .. } = *answer else {
+    /// Whether the reply shows that the row which is being settled belongs to a shard.
+    pub(super) fn redirects(&mut self, settling: Option<&RowKey>, reply: &CallReply) -> bool {
+        let CallReply::Resharded { bucket, shard, .. } = *reply else {
             return false;
         };
         self.buckets.insert(shard, bucket);
@@ -43,7 +43,7 @@ impl Shards {
     }
 }
 
-impl<S: Scope> Syncing<'_, S> {
+impl<S: Scope> PartitionSync<'_, S> {
     /// Handles an unsettled row if it is known to belong to a shard, and returns whether it did.
     pub(super) async fn settle_sharded(
         &self,
@@ -87,9 +87,9 @@ impl<S: Scope> Syncing<'_, S> {
                 },
             };
             match self.take(stored, &chosen).await? {
-                RowCopied::Held | RowCopied::Taken => break,
-                RowCopied::Promised(promise) => above = promise,
-                RowCopied::NeedsBody => return Err(Interrupted::Unreached),
+                CopyOutcome::Held | CopyOutcome::Taken => break,
+                CopyOutcome::Promised(promise) => above = promise,
+                CopyOutcome::NeedsBody => return Err(Interrupted::Unreached),
             }
         }
         coordinator.replica.copies_durable().await?;

@@ -73,12 +73,12 @@ impl Receiver {
 async fn change_in(queue: &Arc<Queue>, bucket: &str, key: &str, time: u64) {
     let mut change = change(key);
     change.event.bucket = bucket.to_owned();
-    let told = Told {
+    let recipient = Recipient {
         target: NAME.to_owned(),
         rule: "rule".to_owned(),
     };
     queue
-        .expect(change, vec![told])
+        .expect(change, vec![recipient])
         .await
         .unwrap()
         .made(Stamp::new(time, 1));

@@ -1,4 +1,4 @@
-//! What a node remembers of others.
+//! Tests of the address book.
 
 use super::*;
 
@@ -17,9 +17,9 @@ fn hint(node: u8, address: &str) -> Hint {
     }
 }
 
-fn book(node: u8, written: Written, addresses: &[&str]) -> Book {
+fn book(node: u8, written: StoredContacts, addresses: &[&str]) -> AddressBook {
     let addresses = addresses.iter().map(|address| (*address).to_owned()).collect();
-    Book::open(
+    AddressBook::open(
         written,
         name(node),
         addresses,
@@ -28,53 +28,53 @@ fn book(node: u8, written: Written, addresses: &[&str]) -> Book {
     )
 }
 
-/// One hears all that the other knows.
-fn tell(from: &Book, to: &mut Book) {
+/// Merges all entries of `from` into `to`.
+fn gossip(from: &AddressBook, to: &mut AddressBook) {
     from.contacts().into_iter().for_each(|contact| to.hear(contact));
 }
 
 #[test]
-fn who_moved_outnumbers_what_it_said_before_even_if_it_forgot() {
+fn moved_node_supersedes_its_old_entry_even_without_its_file() {
     let (mut one, two) = (
-        book(1, Written::default(), &["one:1"]),
-        book(2, Written::default(), &["two:2"]),
+        book(1, StoredContacts::default(), &["one:1"]),
+        book(2, StoredContacts::default(), &["two:2"]),
     );
-    tell(&two, &mut one);
+    gossip(&two, &mut one);
     assert_eq!(
         one.known()[&name(2).key].1,
         ["two:2", "two:1"],
-        "its own word, then the configuration's"
+        "advertised addresses precede configured ones"
     );
     let stays = book(2, two.written(), &["two:2"]);
     assert_eq!(stays.mine().number, 1);
     let mut moved = book(2, two.written(), &["two:3"]);
-    tell(&moved, &mut one);
-    tell(&two, &mut one);
-    assert_eq!(one.known()[&name(2).key].1, ["two:3", "two:1"], "the newer one stays");
-    moved = book(2, Written::default(), &["two:4"]);
-    tell(&one, &mut moved);
-    tell(&moved, &mut one);
+    gossip(&moved, &mut one);
+    gossip(&two, &mut one);
+    assert_eq!(one.known()[&name(2).key].1, ["two:3", "two:1"], "the newer entry wins");
+    moved = book(2, StoredContacts::default(), &["two:4"]);
+    gossip(&one, &mut moved);
+    gossip(&moved, &mut one);
     assert_eq!(one.known()[&name(2).key].1[0], "two:4");
     assert_eq!(one.digest(), moved.digest());
     let again = book(1, one.written(), &["one:1"]);
-    assert_eq!(again.digest(), one.digest(), "nothing is forgotten");
+    assert_eq!(again.digest(), one.digest(), "all entries survive a restart");
 }
 
 #[test]
-fn two_that_speak_in_one_name_notice_it_and_one_that_moved_does_not() {
-    let mut peer = book(2, Written::default(), &["two:1"]);
+fn duplicate_node_is_detected_but_moved_node_is_not() {
+    let mut peer = book(2, StoredContacts::default(), &["two:1"]);
     let (mut one, mut copy) = (
-        book(1, Written::default(), &["one:1"]),
-        book(1, Written::default(), &["elsewhere:1"]),
+        book(1, StoredContacts::default(), &["one:1"]),
+        book(1, StoredContacts::default(), &["elsewhere:1"]),
     );
-    tell(&one, &mut peer);
-    tell(&peer, &mut copy);
-    tell(&copy, &mut peer);
-    assert_eq!(copy.take_double(), None, "it may have moved");
-    for _ in 0..OUTNUMBERED_MIN {
+    gossip(&one, &mut peer);
+    gossip(&peer, &mut copy);
+    gossip(&copy, &mut peer);
+    assert_eq!(copy.take_double(), None, "a single conflict can be caused by a move");
+    for _ in 0..DUPLICATE_MIN_CONFLICTS {
         for book in [&mut one, &mut copy] {
-            tell(&peer, book);
-            tell(book, &mut peer);
+            gossip(&peer, book);
+            gossip(book, &mut peer);
         }
     }
     assert_eq!(one.take_double().unwrap().addresses, ["elsewhere:1"]);
@@ -83,13 +83,13 @@ fn two_that_speak_in_one_name_notice_it_and_one_that_moved_does_not() {
 }
 
 #[test]
-fn who_does_not_know_where_it_is_asks_and_remembers() {
-    let mut one = book(1, Written::default(), &[]);
+fn node_without_an_address_adopts_and_persists_the_observed_one() {
+    let mut one = book(1, StoredContacts::default(), &[]);
     one.seen_from(IpAddr::from([127, 0, 0, 1]), 3901);
     assert_eq!(
         one.mine().addresses,
         ["127.0.0.1:3901"],
-        "others may be on the same machine"
+        "peers may be on the same machine"
     );
     one.seen_from(IpAddr::from([192, 0, 2, 7]), 3901);
     one.seen_from(IpAddr::from([192, 0, 2, 8]), 3901);
@@ -97,12 +97,12 @@ fn who_does_not_know_where_it_is_asks_and_remembers() {
     let again = book(1, one.written(), &[]);
     assert_eq!((again.mine(), again.revision()), (one.mine(), 1));
     one.seen_from(IpAddr::from([192, 0, 2, 8]), 3911);
-    assert_eq!(one.mine().addresses, ["192.0.2.8:3911"], "it listens elsewhere now");
+    assert_eq!(one.mine().addresses, ["192.0.2.8:3911"], "the port has changed");
 }
 
 #[test]
-fn only_addresses_of_others_are_introduced_and_nonsense_is_not_heard() {
-    let mut one = book(1, Written::default(), &["one:1"]);
+fn own_and_malformed_addresses_are_rejected() {
+    let mut one = book(1, StoredContacts::default(), &["one:1"]);
     for address in ["two", "two:0", ":1", "two:x", "two three:1", "two:70000"] {
         assert_eq!(
             one.introduce(hint(3, address)),
@@ -115,7 +115,7 @@ fn only_addresses_of_others_are_introduced_and_nonsense_is_not_heard() {
     assert_eq!(one.known().len(), 2);
     let odd = Contact {
         addresses: vec!["no address".to_owned()],
-        ..book(4, Written::default(), &[]).mine().clone()
+        ..book(4, StoredContacts::default(), &[]).mine().clone()
     };
     one.hear(odd);
     assert_eq!(one.known().len(), 2);
@@ -124,16 +124,16 @@ fn only_addresses_of_others_are_introduced_and_nonsense_is_not_heard() {
 }
 
 #[test]
-fn who_is_not_needed_and_not_seen_for_long_is_forgotten_despite_gossip() {
-    let mut one = book(1, Written::default(), &["one:1"]);
+fn unneeded_absent_node_expires_despite_gossip() {
+    let mut one = book(1, StoredContacts::default(), &["one:1"]);
     let (two, three, four) = (
-        book(2, Written::default(), &["two:1"]),
-        book(3, Written::default(), &["three:1"]),
-        book(4, Written::default(), &["four:1"]),
+        book(2, StoredContacts::default(), &["two:1"]),
+        book(3, StoredContacts::default(), &["three:1"]),
+        book(4, StoredContacts::default(), &["four:1"]),
     );
-    [&two, &three, &four].iter().for_each(|other| tell(other, &mut one));
+    [&two, &three, &four].iter().for_each(|other| gossip(other, &mut one));
     one.introduce(hint(4, "four:2")).unwrap();
-    let known = |one: &Book| {
+    let known = |one: &AddressBook| {
         one.contacts()
             .iter()
             .map(|contact| contact.name.disk[0])
@@ -149,63 +149,63 @@ fn who_is_not_needed_and_not_seen_for_long_is_forgotten_despite_gossip() {
     one.forget_unseen(is_needed, UNSEEN_MAX);
     assert_eq!(known(&one), [1, 2, 3]);
     assert!(one.revision() > revision && !one.known().contains_key(&name(4).key));
-    tell(&four, &mut one);
-    assert_eq!(known(&one), [1, 2, 3], "others may be slower to forget");
+    gossip(&four, &mut one);
+    assert_eq!(known(&one), [1, 2, 3], "gossip does not restore an expired entry");
     one.see(name(4).key, UNSEEN_MAX);
-    tell(&four, &mut one);
-    assert_eq!(known(&one), [1, 2, 3, 4], "it is back");
+    gossip(&four, &mut one);
+    assert_eq!(known(&one), [1, 2, 3, 4], "direct contact restores the node");
     one.forget_unseen(|_| false, UNSEEN_MAX + UNSEEN_MAX);
     assert_eq!(known(&one), [1]);
-    assert!(one.known().contains_key(&name(2).key), "the configuration names it");
+    assert!(one.known().contains_key(&name(2).key), "a configured node stays known");
 }
 
 #[test]
-fn who_is_dismissed_stays_away_despite_gossip_and_is_back_when_it_runs() {
-    let mut one = book(1, Written::default(), &["one:1"]);
+fn forgotten_node_stays_forgotten_until_it_runs_again() {
+    let mut one = book(1, StoredContacts::default(), &["one:1"]);
     let (mut two, three) = (
-        book(2, Written::default(), &["two:1"]),
-        book(3, Written::default(), &["three:1"]),
+        book(2, StoredContacts::default(), &["two:1"]),
+        book(3, StoredContacts::default(), &["three:1"]),
     );
-    let mut late = book(4, Written::default(), &["four:1"]);
+    let mut late = book(4, StoredContacts::default(), &["four:1"]);
     for other in [&two, &three] {
-        tell(other, &mut one);
-        tell(other, &mut late);
+        gossip(other, &mut one);
+        gossip(other, &mut late);
     }
     late.introduce(hint(2, "two:9")).unwrap();
     assert_eq!(one.dismiss(name(2)), Ok(true));
     assert_eq!(one.dismiss(name(2)), Ok(false));
-    let knows_it = |book: &Book| book.known().contains_key(&name(2).key) || book.contact(name(2).key).is_some();
-    assert!(!knows_it(&one), "neither by its own word nor by the configuration's");
-    // It moved before it went, and only some have heard of that.
+    let knows_it = |book: &AddressBook| book.known().contains_key(&name(2).key) || book.contact(name(2).key).is_some();
+    assert!(!knows_it(&one), "its entry and its configured address are ignored");
+    // The node moved before it stopped, and only some peers have received its new entry.
     two = book(2, two.written(), &["two:2"]);
-    tell(&two, &mut late);
-    tell(&late, &mut one);
+    gossip(&two, &mut late);
+    gossip(&late, &mut one);
     assert!(!knows_it(&one) && knows_it(&late));
-    tell(&one, &mut late);
-    assert!(!knows_it(&late), "nor by what people said before");
+    gossip(&one, &mut late);
+    assert!(!knows_it(&late), "an earlier introduction is removed too");
     one.forget_unseen(|_| false, UNSEEN_MAX + UNSEEN_MAX);
     one = book(1, one.written(), &["one:1"]);
-    tell(&two, &mut one);
-    assert!(!knows_it(&one), "after a restart, and after long");
+    gossip(&two, &mut one);
+    assert!(!knows_it(&one), "the tombstone survives time and a restart");
     assert_eq!(one.dismissed().collect::<Vec<_>>(), [name(2)]);
 
     one.introduce(hint(2, "two:3")).unwrap();
-    assert_eq!(one.known()[&name(2).key].1, ["two:3"], "people look for it again");
-    assert_eq!(one.dismiss(name(2)), Ok(true), "and do not");
+    assert_eq!(one.known()[&name(2).key].1, ["two:3"], "a new introduction applies");
+    assert_eq!(one.dismiss(name(2)), Ok(true), "it can be forgotten again");
     assert!(!knows_it(&one));
 
-    tell(&one, &mut two);
+    gossip(&one, &mut two);
     assert!(two.take_dismissal() && !two.take_dismissal());
-    tell(&two, &mut one);
-    tell(&one, &mut late);
-    assert!(knows_it(&one) && knows_it(&late), "it runs");
+    gossip(&two, &mut one);
+    gossip(&one, &mut late);
+    assert!(knows_it(&one) && knows_it(&late), "a running node rejoins");
     assert_eq!(one.dismissed().count(), 0);
     assert_eq!(one.digest(), late.digest());
 }
 
 #[test]
-fn there_is_a_limit_to_what_is_remembered() {
-    let mut one = book(1, Written::default(), &[]);
+fn number_of_contacts_is_bounded() {
+    let mut one = book(1, StoredContacts::default(), &[]);
     for number in 0..=CONTACTS_MAX as u64 {
         let mut key = [0xff; 32];
         key[..8].copy_from_slice(&number.to_le_bytes());
@@ -222,9 +222,9 @@ fn there_is_a_limit_to_what_is_remembered() {
 
 #[test]
 fn cached_digest_and_peers_follow_every_change() {
-    let mut one = book(1, Written::default(), &[]);
-    let changes: [fn(&mut Book); 5] = [
-        |one| tell(&book(3, Written::default(), &["three:3"]), one),
+    let mut one = book(1, StoredContacts::default(), &[]);
+    let changes: [fn(&mut AddressBook); 5] = [
+        |one| gossip(&book(3, StoredContacts::default(), &["three:3"]), one),
         |one| one.seen_from([192, 0, 2, 1].into(), 1),
         |one| one.introduce(hint(4, "four:4")).unwrap(),
         |one| assert_eq!(one.dismiss(name(2)), Ok(true)),

@@ -1,6 +1,6 @@
 //! Forms or finds a cluster, given only the cluster secret and the addresses of its nodes.
 //!
-//! A new node queries every address until [`decide`] has a result, and meanwhile announces that it is new. If any peer
+//! A new node queries every address until `decide` has a result, and meanwhile announces that it is new. If any peer
 //! is a member of a cluster, the node adopts that cluster's initial layout. Only the node at the first address creates a
 //! layout, and only if *every* peer is new. An unreachable peer may be a member, so it always blocks the creation.
 //!

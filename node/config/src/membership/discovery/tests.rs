@@ -6,11 +6,11 @@ use super::decide::{Decision, Reply, decide};
 use crate::{InitialLayout, Redundancy, kept_layout};
 
 fn peers() -> Vec<String> {
-    (0..3).map(|place| format!("node-{place}:3901")).collect()
+    (0..3).map(|index| format!("node-{index}:3901")).collect()
 }
 
 /// A new node at the address with this index. `disk` distinguishes a node from its replacement.
-fn new_node(place: u8, disk: u8) -> Announcement {
+fn new_node(index: u8, disk: u8) -> Announcement {
     let plan = Plan {
         peers: peers(),
         replication_factor: 3,
@@ -19,32 +19,32 @@ fn new_node(place: u8, disk: u8) -> Announcement {
     };
     Announcement {
         id: NodeName {
-            key: PeerId([place + 10 * disk; 32]),
+            key: PeerId([index + 10 * disk; 32]),
             disk: [disk; 16],
         },
-        addresses: vec![format!("node-{place}:3901")],
+        addresses: vec![format!("node-{index}:3901")],
         state: State::New(Offer {
-            zone: format!("zone-{place}"),
+            zone: format!("zone-{index}"),
             capacity_bytes: 1 << 30,
             plan,
         }),
     }
 }
 
-fn with_state(place: u8, state: State) -> Announcement {
+fn with_state(index: u8, state: State) -> Announcement {
     Announcement {
         state,
-        ..new_node(place, 0)
+        ..new_node(index, 0)
     }
 }
 
-fn member(place: u8, layout: &InitialLayout) -> Announcement {
+fn member(index: u8, layout: &InitialLayout) -> Announcement {
     let initial_layout = kept_layout::text(layout);
-    with_state(place, State::Member { initial_layout })
+    with_state(index, State::Member { initial_layout })
 }
 
 fn created(disk: u8) -> InitialLayout {
-    let replies = [0, 1, 2].map(|place| Ok(new_node(place, disk)));
+    let replies = [0, 1, 2].map(|index| Ok(new_node(index, disk)));
     let Decision::Create(layout) = decide(&new_node(0, disk), &peers(), &replies) else {
         panic!("three new nodes do not form a cluster");
     };
@@ -74,11 +74,11 @@ fn only_first_node_creates_and_only_if_all_peers_are_new() {
     const NEW: usize = 0;
     const MEMBER: usize = 1;
     let layout = created(0);
-    let reply = |place, kind: usize| {
+    let reply = |index, kind: usize| {
         let kinds = [
-            Ok(new_node(place, 1)),
-            Ok(member(place, &layout)),
-            Ok(with_state(place, State::Joining)),
+            Ok(new_node(index, 1)),
+            Ok(member(index, &layout)),
+            Ok(with_state(index, State::Joining)),
             Err("timed out".to_owned()),
         ];
         kinds[kind].clone()
@@ -89,7 +89,7 @@ fn only_first_node_creates_and_only_if_all_peers_are_new() {
             if kinds[usize::from(own)] != NEW {
                 continue;
             }
-            let replies = [0, 1, 2].map(|place| reply(place, kinds[usize::from(place)]));
+            let replies = [0, 1, 2].map(|index| reply(index, kinds[usize::from(index)]));
             let decision = decide(&new_node(own, 1), &peers(), &replies);
             let creates = matches!(decision, Decision::Create(_));
             let adopts = matches!(&decision, Decision::Adopt { layout: adopted, .. } if *adopted == layout);

@@ -1,12 +1,13 @@
-//! The address at which other machines most likely reach this one: that of the network card through which it reaches others.
+//! Guesses the address at which other machines can reach this one, from the Linux routing tables.
 
 use std::net::Ipv4Addr;
 
-/// Where the kernel lists its routes, and the addresses of this machine.
+/// The kernel's lists of routes and of local addresses.
 const ROUTES: &str = "/proc/net/route";
 const ADDRESSES: &str = "/proc/net/fib_trie";
 
-/// The address of the card with the default route; without one, the first that is not for this machine alone.
+/// The address of the interface with the default route. Failing that, the first address that is neither loopback nor
+/// link-local.
 pub fn own_address() -> Option<Ipv4Addr> {
     let routes = std::fs::read_to_string(ROUTES).unwrap_or_default();
     likeliest(&routes, &std::fs::read_to_string(ADDRESSES).ok()?)
@@ -16,35 +17,36 @@ fn likeliest(routes: &str, listed: &str) -> Option<Ipv4Addr> {
     let own = addresses(listed);
     let routes: Vec<Route<'_>> = routes.lines().skip(1).filter_map(route).collect();
     let default = routes.iter().find(|route| route.mask == 0);
-    let nearby = |address: &&Ipv4Addr| {
+    let is_on_default_interface = |address: &&Ipv4Addr| {
         let mut routes = routes.iter().filter(|route| route.mask != 0);
         routes.any(|route| {
-            let is_there = default.is_some_and(|default| default.card == route.card);
-            is_there && u32::from(**address) & route.mask == route.to
+            let is_default_interface = default.is_some_and(|default| default.interface == route.interface);
+            is_default_interface && u32::from(**address) & route.mask == route.to
         })
     };
-    own.iter().find(nearby).or(own.first()).copied()
+    own.iter().find(is_on_default_interface).or(own.first()).copied()
 }
 
-/// Networks, and through which card they are reached.
+/// A destination network, and the interface through which it is reached.
 struct Route<'l> {
-    card: &'l str,
+    interface: &'l str,
     to: u32,
     mask: u32,
 }
 
-/// Card, destination, gateway, and further on the mask; numbers as they lie in memory.
+/// Parses a line of `/proc/net/route`. Fields 0, 1 and 7 are the interface, the destination and the mask. Addresses are
+/// printed as little-endian hexadecimal numbers.
 fn route(line: &str) -> Option<Route<'_>> {
     let fields: Vec<&str> = line.split_whitespace().collect();
     let number = |at: usize| Some(u32::from_str_radix(fields.get(at)?, 16).ok()?.swap_bytes());
     Some(Route {
-        card: fields.first()?,
+        interface: fields.first()?,
         to: number(1)?,
         mask: number(7)?,
     })
 }
 
-/// A line with an address is followed by one that says what it is.
+/// Extracts the local addresses from `/proc/net/fib_trie`, in which each address is followed by a line with its type.
 fn addresses(listed: &str) -> Vec<Ipv4Addr> {
     let lines = listed.lines().zip(listed.lines().skip(1));
     let own = lines.filter_map(|(address, kind)| {
@@ -76,7 +78,7 @@ Local:
 ";
 
     #[test]
-    fn the_card_with_the_default_route_goes_before_others() {
+    fn interface_with_the_default_route_is_preferred() {
         let routes = "\
 Iface\tDestination\tGateway \tFlags\tRefCnt\tUse\tMetric\tMask\t\tMTU\tWindow\tIRTT
 eth0\t00000000\t0101A8C0\t0003\t0\t0\t0\t00000000\t0\t0\t0

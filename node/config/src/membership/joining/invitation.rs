@@ -1,4 +1,4 @@
-//! An invitation as people copy it: `SECRET.KEY@HOST:PORT`.
+//! The text form of an invitation.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,18 +8,18 @@ use trellis_s3api::object::{hex, unhex};
 
 use crate::membership::is_address;
 
-/// See the module.
+/// An invitation to join a cluster, written as `SECRET.KEY@HOST:PORT`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Invitation {
-    /// What proves that it was given out.
+    /// A random secret that proves that the inviting node issued the invitation.
     pub secret: [u8; 16],
-    /// The key of the node that gave it out.
+    /// The key of the inviting node.
     pub host: PeerId,
-    /// Where that is.
+    /// The address of the inviting node.
     pub address: String,
 }
 
-/// A text that is none.
+/// The error for a malformed invitation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
     "invalid invitation; copy the whole argument that follows `trellis join` in the output of `trellis up` or \
@@ -59,7 +59,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn an_invitation_is_read_as_it_was_printed(secret in any::<[u8; 16]>(), key in any::<[u8; 32]>(), cut in 0..98_usize) {
+        fn invitation_round_trips(secret in any::<[u8; 16]>(), key in any::<[u8; 32]>(), cut in 0..98_usize) {
             let address = "garden.example.org:3901".to_owned();
             let invitation = Invitation { secret, host: PeerId(key), address };
             let line = invitation.to_string();

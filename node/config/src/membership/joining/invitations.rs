@@ -1,4 +1,5 @@
-//! The invitations that a node gave out, in a file that only the node can read. It has no secret of them, only their digests.
+//! The invitations that a node has issued. They are stored in a file that only the node can read, and that contains
+//! digests instead of their secrets.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -13,14 +14,14 @@ use trellis_link::{ClusterSecret, Host, PeerId};
 use trellis_s3api::object::hex;
 use trellis_spec::row::BlockName;
 
-use super::{Asked, Invitation, Newcomer, Told, Welcome};
+use super::{Invitation, JoinReply, JoinRequest, Newcomer, Welcome};
 use crate::kept_layout;
 
 const FILE: &str = "invitations.json";
-/// Invitations that are good at a time.
+/// The maximum number of concurrently valid invitations. A further one revokes the oldest.
 const INVITATIONS_MAX: usize = 16;
 
-/// What a node tells its guests, and whom.
+/// Issues invitations, and serves the join requests that present them.
 pub struct Invitations {
     env: Env,
     data: PathBuf,
@@ -28,24 +29,24 @@ pub struct Invitations {
     secret: ClusterSecret,
     region: String,
     layouts: Arc<Layouts>,
-    given: Mutex<Vec<Given>>,
+    issued: Mutex<Vec<IssuedInvitation>>,
 }
 
-/// An invitation that was given out.
+/// The stored record of an invitation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Given {
-    /// BLAKE2b-256 of its secret, in hexadecimal digits.
+struct IssuedInvitation {
+    /// The BLAKE2b-256 hash of the secret, in hexadecimal.
     digest: String,
-    /// Until when it is good: milliseconds since the Unix epoch.
+    /// The expiry time, in milliseconds since the Unix epoch.
     until_ms: u64,
-    /// For how many more machines.
+    /// The number of machines that can still join.
     left: u32,
-    /// Who came with it.
+    /// The machines that have joined with this invitation.
     newcomers: Vec<Newcomer>,
 }
 
 impl Invitations {
-    /// Those that the node in this data folder gave out.
+    /// Loads the invitations from the data directory `data`.
     pub fn open(
         env: Env,
         data: PathBuf,
@@ -54,9 +55,9 @@ impl Invitations {
         region: String,
         layouts: Arc<Layouts>,
     ) -> Arc<Self> {
-        // One that cannot be read lets nobody in; a new invitation replaces it.
-        let given = std::fs::read_to_string(data.join(FILE)).ok();
-        let given = given
+        // An unreadable file admits no machine, and the next invitation overwrites it.
+        let issued = std::fs::read_to_string(data.join(FILE)).ok();
+        let issued = issued
             .and_then(|text| serde_json::from_str(&text).ok())
             .unwrap_or_default();
         Arc::new(Invitations {
@@ -66,25 +67,25 @@ impl Invitations {
             secret,
             region,
             layouts,
-            given: Mutex::new(given),
+            issued: Mutex::new(issued),
         })
     }
 
-    /// Gives out an invitation for so many machines and so long; they are to dial `address`.
+    /// Issues an invitation to dial `address`, which admits `machines` machines within `valid_s` seconds.
     pub fn give(&self, address: String, machines: u32, valid_s: u64) -> Result<Invitation, SecretFileError> {
         let secret = self.env.random_id();
         let now_ms = self.now_ms();
-        let mut given = self.given.lock().unwrap_or_else(PoisonError::into_inner);
-        given.retain(|given| given.until_ms > now_ms && given.left > 0);
-        let excess = (given.len() + 1).saturating_sub(INVITATIONS_MAX);
-        given.drain(..excess);
-        given.push(Given {
+        let mut issued = self.issued.lock().unwrap_or_else(PoisonError::into_inner);
+        issued.retain(|issued| issued.until_ms > now_ms && issued.left > 0);
+        let excess = (issued.len() + 1).saturating_sub(INVITATIONS_MAX);
+        issued.drain(..excess);
+        issued.push(IssuedInvitation {
             digest: digest(&secret),
             until_ms: now_ms.saturating_add(valid_s.saturating_mul(1000)),
             left: machines,
             newcomers: Vec::new(),
         });
-        self.write(&given)?;
+        self.write(&issued)?;
         Ok(Invitation {
             secret,
             host: self.name.key,
@@ -97,8 +98,8 @@ impl Invitations {
         kept_layout::text_of(&self.data)
     }
 
-    fn admit(&self, guest: PeerId, asked: &[u8]) -> Result<Welcome, String> {
-        let Asked { secret, newcomer } = serde_json::from_slice(asked).map_err(|_| {
+    fn admit(&self, guest: PeerId, request: &[u8]) -> Result<Welcome, String> {
+        let JoinRequest { secret, newcomer } = serde_json::from_slice(request).map_err(|_| {
             "the inviting node cannot parse the request: run the same version on both machines".to_owned()
         })?;
         if newcomer.id.key != guest {
@@ -109,15 +110,15 @@ impl Invitations {
         let initial_layout = self
             .initial_layout()
             .ok_or_else(|| "the inviting node is still starting; retry in a moment".to_owned())?;
-        let mut given = self.given.lock().unwrap_or_else(PoisonError::into_inner);
-        // What is compared is a digest: how long it takes tells nothing of the secret.
-        let known = given.iter_mut().find(|given| given.digest == digest);
-        let known = known.filter(|given| given.until_ms > now_ms);
+        let mut issued = self.issued.lock().unwrap_or_else(PoisonError::into_inner);
+        // The comparison is of digests, so its timing reveals nothing about the secret.
+        let known = issued.iter_mut().find(|issued| issued.digest == digest);
+        let known = known.filter(|issued| issued.until_ms > now_ms);
         let known = known.ok_or_else(|| {
             "the invitation is invalid or has expired: `trellis invite` on a node of the cluster prints a new one"
                 .to_owned()
         })?;
-        // Who was cut off comes again.
+        // A machine that was interrupted may retry without being counted twice.
         let is_new = known.newcomers.iter().all(|before| before.id != newcomer.id);
         if is_new && known.left == 0 {
             return Err(
@@ -129,7 +130,7 @@ impl Invitations {
         known.newcomers.retain(|before| before.id != newcomer.id);
         known.newcomers.push(newcomer.clone());
         let (newcomers, left) = (known.newcomers.clone(), known.left);
-        self.write(&given).map_err(|error| {
+        self.write(&issued).map_err(|error| {
             tracing::warn!(%error, "failed to record the use of an invitation");
             "the inviting node failed to record the new node; see its log for the cause".to_owned()
         })?;
@@ -145,8 +146,8 @@ impl Invitations {
         })
     }
 
-    fn write(&self, given: &[Given]) -> Result<(), SecretFileError> {
-        let text = serde_json::to_vec(given).expect("invitations have only texts as keys");
+    fn write(&self, issued: &[IssuedInvitation]) -> Result<(), SecretFileError> {
+        let text = serde_json::to_vec(issued).expect("invitations have only strings as keys");
         secret_file::write(&self.data.join(FILE), &text)
     }
 
@@ -156,13 +157,13 @@ impl Invitations {
 }
 
 impl Host for Invitations {
-    fn receive(&self, guest: PeerId, asked: Bytes) -> Boxed<'_, (Bytes, Option<String>)> {
-        let (told, refusal) = match self.admit(guest, &asked) {
-            Ok(welcome) => (Told::Welcome(welcome), None),
-            Err(why) => (Told::Refused(why.clone()), Some(why)),
+    fn receive(&self, guest: PeerId, request: Bytes) -> Boxed<'_, (Bytes, Option<String>)> {
+        let (reply, rejection) = match self.admit(guest, &request) {
+            Ok(welcome) => (JoinReply::Welcome(welcome), None),
+            Err(why) => (JoinReply::Refused(why.clone()), Some(why)),
         };
-        let told = serde_json::to_vec(&told).expect("what newcomers are told has only texts as keys");
-        Box::pin(std::future::ready((told.into(), refusal)))
+        let reply = serde_json::to_vec(&reply).expect("a reply has only strings as keys");
+        Box::pin(std::future::ready((reply.into(), rejection)))
     }
 }
 

@@ -1,8 +1,9 @@
-//! How machines become nodes of a cluster: the first makes it, the others have an invitation.
+//! Setup of a cluster by invitation: the first machine creates the cluster, and the others join it.
 //!
-//! An invitation is a line of text. It names a node by its address and its key, so that nobody else can answer in its place,
-//! and has a secret of its own that is good for a while and for so many machines. Who shows it is told what all nodes of the
-//! cluster know, and who joined before it: the last machine proposes a layout with all of them.
+//! An invitation is a line of text. It contains the address and the key of a node, so that this node cannot be
+//! impersonated, and a secret that is valid for a limited time and number of machines. A machine that presents it
+//! receives the cluster secret, the initial layout, and the list of machines that have joined with it. The last machine
+//! proposes a layout with all of them.
 
 mod address;
 mod invitation;
@@ -14,55 +15,55 @@ use serde::{Deserialize, Serialize};
 pub use address::own_address;
 pub use invitation::{Invitation, NotAnInvitation};
 pub use invitations::Invitations;
-pub use setup::{CREDENTIALS_FILE, Installation, SetupError, begin_cluster, begin_node, node_of};
-pub use setup::{OtherListeners, SetupOptions, begin_cluster_with, begin_node_with};
+pub use setup::{CREDENTIALS_FILE, Installation, SetupError, create_cluster, create_node, open_or_create_node};
+pub use setup::{OtherListeners, SetupOptions, create_cluster_with, create_node_with};
 
 use trellis_cluster::folder::NodeName;
 
-/// What a machine says that wants to join.
+/// The request of a machine that wants to join.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Asked {
-    /// The secret of its invitation, in hexadecimal digits.
+pub struct JoinRequest {
+    /// The invitation's secret, in hexadecimal.
     pub secret: String,
-    /// Who it is and what it offers.
+    /// The machine's node ID, zone and capacity.
     pub newcomer: Newcomer,
 }
 
-/// A machine that joined, or is about to.
+/// A machine that has joined, or is joining.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Newcomer {
-    /// The node on it.
+    /// Its node ID.
     pub id: NodeName,
     /// Its zone. Empty for a replacement, which assigns its own role.
     pub zone: String,
-    /// What it offers.
+    /// Its storage capacity.
     pub capacity_bytes: u64,
 }
 
-/// What it is told.
+/// The reply to a join request.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Told {
-    /// What all nodes know, and what the newcomer needs to know besides.
+pub enum JoinReply {
+    /// The machine is admitted.
     Welcome(Welcome),
-    /// It may not join, and why.
+    /// The machine is rejected, for this reason.
     Refused(String),
 }
 
-/// What a newcomer needs.
+/// The information that an admitted machine needs to set up its node.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Welcome {
-    /// What all nodes of the cluster know, in hexadecimal digits.
+    /// The cluster secret, in hexadecimal.
     pub cluster_secret: String,
-    /// The layout that the cluster began with, as configurations have it.
+    /// The cluster's `[initial_layout]` table, as TOML.
     pub initial_layout: String,
     /// The region that requests are signed for.
     pub region: String,
-    /// The node that answered.
+    /// The inviting node.
     pub host: NodeName,
-    /// All that joined with this invitation, this one last.
+    /// All machines that have joined with this invitation, ending with this one.
     pub newcomers: Vec<Newcomer>,
-    /// How many more the invitation is good for.
+    /// The number of machines that the invitation can still admit.
     pub left: u32,
     /// The latest layout version that the host knows. Older versions do not send it.
     #[serde(default)]

@@ -1,4 +1,4 @@
-//! The files of a node that is made by one command: the same as those that people write themselves.
+//! Writes the files of a node for `trellis up` and `trellis join`. They are the same files as in a manual setup.
 
 use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -8,7 +8,7 @@ use rustix::fs::stat;
 use trellis_cluster::folder::{FolderError, NodeFolder, check_may_generate_secret, has_run};
 use trellis_env::Env;
 use trellis_env::advice::advice;
-use trellis_env::ownership::{create_folders, follow};
+use trellis_env::ownership::{create_dirs, inherit_owner};
 use trellis_env::secret_file::{self, SecretFileError};
 use trellis_link::ClusterSecret;
 use trellis_s3api::object::unhex;
@@ -22,22 +22,22 @@ use crate::{
 };
 
 const SECRET_FILE: &str = "cluster.secret";
-/// The access key that the cluster creates at its first start.
+/// The file with the access key that the cluster creates at its first start.
 pub const CREDENTIALS_FILE: &str = "credentials.env";
 const REGION: &str = "us-east-1";
 
-/// Where the files of a node go, and where it listens.
+/// The paths and listen addresses of a new node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Installation {
-    /// Its configuration. The cluster secret and the first access key lie beside it.
+    /// The configuration file. The cluster secret and the first access key are stored in the same directory.
     pub config: PathBuf,
-    /// Its data folder.
+    /// The data directory.
     pub data: PathBuf,
-    /// Where it serves S3.
+    /// The S3 listen address.
     pub s3: SocketAddr,
-    /// Where it listens for other nodes.
+    /// The listen address for peer connections.
     pub links: SocketAddr,
-    /// Where those are to dial it, if that was said.
+    /// The address at which peers should dial the node, if one was specified.
     pub advertise: Option<String>,
 }
 
@@ -58,70 +58,70 @@ pub struct SetupOptions {
     pub variables: Variables,
 }
 
-/// Why the files were not written.
+/// The reason why a node's files were not written.
 #[derive(Debug, thiserror::Error)]
 pub enum SetupError {
-    /// There is a configuration already.
+    /// The configuration file already exists.
     #[error(
         "{0} already exists and was not overwritten: start its node with `trellis server --config {0}`, or choose \
          other paths with --config and --data"
     )]
     Exists(PathBuf),
-    /// Something of another node, or of an earlier try, is in the way.
+    /// A file of another node, or of an earlier attempt, already exists.
     #[error(
         "{0} already exists and was not overwritten, because another node may need it: choose other paths with \
          --config and --data, or move the file"
     )]
     Foreign(PathBuf),
-    /// A folder cannot be made.
+    /// A directory cannot be created.
     #[error("cannot create {folder}: {source}{}", advice(source))]
     Folder {
-        /// The folder.
+        /// The directory.
         folder: PathBuf,
-        /// What the operating system said.
+        /// The operating system's error.
         source: std::io::Error,
     },
-    /// The data folder cannot be used.
+    /// The data directory cannot be used.
     #[error(transparent)]
     Data(#[from] FolderError),
-    /// The secret cannot be made.
+    /// The cluster secret cannot be generated.
     #[error(transparent)]
     Secret(#[from] GenerateError),
     /// A file cannot be written.
     #[error(transparent)]
     File(#[from] SecretFileError),
-    /// The answer makes no sense.
+    /// The inviting node sent a malformed cluster secret.
     #[error("the inviting node sent an invalid cluster secret: run the same version on both machines")]
     NoSecret,
     /// A variable is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The cluster has another secret than the variable.
+    /// The secret in the environment variable is not that of the cluster.
     #[error("{SECRET_VARIABLE} is not the secret of the cluster: correct or remove it, and join with a new invitation")]
     OtherSecret,
 }
 
 impl Installation {
-    /// Refuses a place where a node is configured, or where files of another one lie.
+    /// Fails if the configuration file, a cluster secret or a credentials file already exists.
     pub fn check(&self) -> Result<(), SetupError> {
         if self.config.exists() {
             return Err(SetupError::Exists(self.config.clone()));
         }
-        let others = [SECRET_FILE, CREDENTIALS_FILE].map(|file| self.beside(file));
+        let others = [SECRET_FILE, CREDENTIALS_FILE].map(|file| self.sibling_path(file));
         match others.into_iter().find(|file| file.exists()) {
             Some(file) => Err(SetupError::Foreign(file)),
             None => Ok(()),
         }
     }
 
-    fn beside(&self, file: &str) -> PathBuf {
+    fn sibling_path(&self, file: &str) -> PathBuf {
         self.config.with_file_name(file)
     }
 
-    /// Gives a secret that root wrote to the user that runs the node: the owner of the data folder.
-    fn hand_over(&self, secret: &Path) -> Result<(), SetupError> {
+    /// Transfers a secret that root has written to the owner of the data directory, who runs the node.
+    fn transfer_ownership(&self, secret: &Path) -> Result<(), SetupError> {
         let file = File::open(secret).map_err(secret_file::failed(secret))?;
-        follow(file, || stat(&self.data));
+        inherit_owner(file, || stat(&self.data));
         Ok(())
     }
 
@@ -209,52 +209,64 @@ impl OtherListeners {
     }
 }
 
-fn make_folder_of(config: &Path) -> Result<(), SetupError> {
+fn create_parent_directory(config: &Path) -> Result<(), SetupError> {
     let folder = config.parent().filter(|folder| !folder.as_os_str().is_empty());
     let folder = folder.unwrap_or(Path::new("."));
-    create_folders(folder).map_err(|source| SetupError::Folder {
+    create_dirs(folder).map_err(|source| SetupError::Folder {
         folder: folder.to_owned(),
         source,
     })
 }
 
-/// Writes the files of a new cluster of one node, which others reach at `address`.
-pub fn begin_cluster(env: &Env, place: &Installation, node: &Newcomer, address: &str) -> Result<(), SetupError> {
-    begin_cluster_with(env, place, &SetupOptions::default(), node, address, partitions::DEFAULT)
+/// Writes the files of a new one-node cluster, which other nodes will reach at `address`.
+pub fn create_cluster(
+    env: &Env,
+    installation: &Installation,
+    node: &Newcomer,
+    address: &str,
+) -> Result<(), SetupError> {
+    create_cluster_with(
+        env,
+        installation,
+        &SetupOptions::default(),
+        node,
+        address,
+        partitions::DEFAULT,
+    )
 }
 
-/// Like [`begin_cluster`], with these options and this number of partitions.
+/// Like [`create_cluster`], with these options and this number of partitions.
 ///
 /// If the node has run before, only its configuration is written again: it keeps its layout and keys, and needs its secret.
-pub fn begin_cluster_with(
+pub fn create_cluster_with(
     env: &Env,
-    place: &Installation,
+    installation: &Installation,
     options: &SetupOptions,
     node: &Newcomer,
     address: &str,
     partitions: u32,
 ) -> Result<(), SetupError> {
-    place.check()?;
-    make_folder_of(&place.config)?;
+    installation.check()?;
+    create_parent_directory(&installation.config)?;
     if !options.variables.is_set(SECRET_VARIABLE) {
-        check_may_generate_secret(&place.data)?;
-        let secret = place.beside(SECRET_FILE);
+        check_may_generate_secret(&installation.data)?;
+        let secret = installation.sibling_path(SECRET_FILE);
         write_cluster_secret(env, &secret)?;
-        place.hand_over(&secret)?;
+        installation.transfer_ownership(&secret)?;
     }
     let region = options.variables.value("TRELLIS_S3_REGION")?;
     let region = region.as_deref().unwrap_or(REGION);
-    let is_new = !has_run(&place.data);
+    let is_new = !has_run(&installation.data);
     let generates_key = is_new && !options.variables.is_set(ACCESS_KEY_ID);
     if generates_key {
-        let credentials = place.beside(CREDENTIALS_FILE);
-        credentials::write(&credentials, &random_key(env), &place.endpoint(), region)?;
-        place.hand_over(&credentials)?;
+        let credentials = installation.sibling_path(CREDENTIALS_FILE);
+        credentials::write(&credentials, &random_key(env), &installation.endpoint(), region)?;
+        installation.transfer_ownership(&credentials)?;
     }
-    let kept = text_of(&place.data).filter(|_| !is_new);
+    let kept = text_of(&installation.data).filter(|_| !is_new);
     let layout = kept.unwrap_or_else(|| one_node_layout(node, address, partitions));
-    let text = place.config_text(options, "trellis up", region, generates_key, &layout);
-    Ok(secret_file::write_public(&place.config, &text)?)
+    let text = installation.config_text(options, "trellis up", region, generates_key, &layout);
+    Ok(secret_file::write_public(&installation.config, &text)?)
 }
 
 /// The `[initial_layout]` table of a new cluster.
@@ -279,34 +291,34 @@ fn one_node_layout(node: &Newcomer, address: &str, partitions: u32) -> String {
 }
 
 /// Writes the files of a node that joins a cluster.
-pub fn begin_node(place: &Installation, welcome: &Welcome) -> Result<(), SetupError> {
-    begin_node_with(place, &SetupOptions::default(), welcome, None)
+pub fn create_node(installation: &Installation, welcome: &Welcome) -> Result<(), SetupError> {
+    create_node_with(installation, &SetupOptions::default(), welcome, None)
 }
 
-/// Like [`begin_node`], with these options. `provided` is the result of [`Installation::check_variables`].
-pub fn begin_node_with(
-    place: &Installation,
+/// Like [`create_node`], with these options. `provided` is the result of [`Installation::check_variables`].
+pub fn create_node_with(
+    installation: &Installation,
     options: &SetupOptions,
     welcome: &Welcome,
     provided: Option<&ClusterSecret>,
 ) -> Result<(), SetupError> {
-    place.check()?;
-    make_folder_of(&place.config)?;
+    installation.check()?;
+    create_parent_directory(&installation.config)?;
     let secret = unhex::<32>(&welcome.cluster_secret).ok_or(SetupError::NoSecret)?;
     match provided {
         Some(provided) if *provided.bytes() != secret => return Err(SetupError::OtherSecret),
         Some(_) => {}
         None => {
-            let file = place.beside(SECRET_FILE);
+            let file = installation.sibling_path(SECRET_FILE);
             secret_file::write(&file, format!("{}\n", welcome.cluster_secret).as_bytes())?;
-            place.hand_over(&file)?;
+            installation.transfer_ownership(&file)?;
         }
     }
-    let text = place.config_text(options, "trellis join", &welcome.region, false, &welcome.initial_layout);
-    Ok(secret_file::write_public(&place.config, &text)?)
+    let text = installation.config_text(options, "trellis join", &welcome.region, false, &welcome.initial_layout);
+    Ok(secret_file::write_public(&installation.config, &text)?)
 }
 
-/// The node in the data folder; a new one if there is none.
-pub fn node_of(env: &Env, place: &Installation) -> Result<NodeFolder, SetupError> {
-    Ok(NodeFolder::open_or_create(&place.data, env)?)
+/// Opens the node in the data directory, or creates one if there is none.
+pub fn open_or_create_node(env: &Env, installation: &Installation) -> Result<NodeFolder, SetupError> {
+    Ok(NodeFolder::open_or_create(&installation.data, env)?)
 }

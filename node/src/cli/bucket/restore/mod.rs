@@ -16,10 +16,10 @@ use self::time::{RestoreTime, timestamp};
 use super::path_part;
 use crate::cli::CliResult;
 use crate::cli::running::Signals;
-use crate::cli::terminal::asking::Asking;
+use crate::cli::terminal::admin::AdminArgs;
 use crate::cli::terminal::confirm::confirmed;
-use crate::cli::terminal::output::{Exit, counted, note, print, quoted, say, span};
-use crate::cli::terminal::progress::{HowFar, Progress};
+use crate::cli::terminal::output::{Exit, counted, note, print, print_line, quoted, span};
+use crate::cli::terminal::progress::{Progress, Step};
 
 /// The exit code that shells use for a command that Ctrl-C ended.
 const INTERRUPTED: u8 = 130;
@@ -60,7 +60,7 @@ pub(in crate::cli) struct Restore {
     #[arg(long, conflicts_with = "dry_run")]
     yes: bool,
     #[command(flatten)]
-    asking: Asking,
+    admin: AdminArgs,
 }
 
 /// A restore whose arguments have been resolved.
@@ -95,7 +95,7 @@ impl Restore {
     pub(super) fn run(self) -> CliResult {
         let target = self.target.strip_prefix("s3://").unwrap_or(&self.target);
         let (bucket, prefix) = target.split_once('/').unwrap_or((target, ""));
-        self.asking.ask(async |mut node| {
+        self.admin.with_node(async |mut node| {
             let now_ms = Env::real().clock.wall_us() / 1000;
             let job = Job {
                 options: &self,
@@ -185,11 +185,11 @@ impl Job<'_> {
                 Pass::Preview => (summary.examined(), 0, "objects examined"),
                 Pass::Write(changes) => (summary.totals.changes() + summary.failed, changes, "changes"),
             };
-            progress.show(&HowFar {
+            progress.show(&Step {
                 done,
                 of,
                 what,
-                ..HowFar::default()
+                ..Step::default()
             });
         }
     }
@@ -234,16 +234,16 @@ impl Job<'_> {
         }
     }
 
-    /// Prints text for people. With `--json`, standard output is reserved for the result.
+    /// Prints human-readable text. With `--json`, standard output is reserved for the result.
     fn show(&self, text: &str) {
-        match self.options.asking.is_json() {
+        match self.options.admin.is_json() {
             true => note(text),
-            false => say(text),
+            false => print_line(text),
         }
     }
 
     fn print_json(&self, summary: &Summary) -> CliResult {
-        if !self.options.asking.is_json() {
+        if !self.options.admin.is_json() {
             return Ok(());
         }
         let output = Output {
@@ -273,7 +273,7 @@ impl Job<'_> {
             quoted(Path::new(&options.target)),
             timestamp(self.to_ms),
             if options.keep_newer { " --keep-newer" } else { "" },
-            options.asking.options()
+            options.admin.options()
         )
     }
 }

@@ -3,7 +3,7 @@
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use crate::cli::terminal::asking::seconds;
+use crate::cli::terminal::admin::seconds;
 
 /// A time as the user wrote it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

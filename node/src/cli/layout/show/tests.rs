@@ -3,7 +3,7 @@ use trellis_spec::layout::assign::ZoneRedundancy;
 
 use super::*;
 
-/// A settled layout with one node, which has so many of its 6 shares.
+/// A settled layout with one node, which has synced `shares_synced` of its 6 shares.
 fn layout(shares_synced: usize, is_connected: bool) -> LayoutReport {
     let role = RoleReport {
         id: "0123456789abcdef0123".to_owned(),
@@ -39,14 +39,14 @@ fn layout(shares_synced: usize, is_connected: bool) -> LayoutReport {
 }
 
 #[test]
-fn nothing_moves_only_when_no_copy_is_owed() {
-    let told = |synced, is_connected| history(&History::default(), &layout(synced, is_connected), "");
-    assert!(told(6, true).ends_with("No migration is in progress."));
+fn history_reports_no_migration_only_if_all_nodes_have_synced() {
+    let text = |synced, is_connected| history(&History::default(), &layout(synced, is_connected), "");
+    assert!(text(6, true).ends_with("No migration is in progress."));
     assert!(
-        told(6, false).ends_with("No migration is in progress."),
-        "it is away, and has everything"
+        text(6, false).ends_with("No migration is in progress."),
+        "the node is offline, but in sync"
     );
-    let waits = told(2, false);
+    let waits = text(2, false);
     assert!(!waits.contains("No migration"), "{waits}");
     let words = "Waiting for 0123456789abcdef, which is unreachable and still has to sync 2 partitions. Keep removed \
         nodes running.";
@@ -54,8 +54,8 @@ fn nothing_moves_only_when_no_copy_is_owed() {
 }
 
 #[test]
-fn a_preview_names_who_is_too_small_and_what_is_a_guess() {
-    let known = Room {
+fn preview_reports_undersized_nodes_and_uncounted_partitions() {
+    let known = CapacityCheck {
         too_small: Vec::new(),
         lacking_bytes_now: 0,
         uncounted: 0,
@@ -63,11 +63,11 @@ fn a_preview_names_who_is_too_small_and_what_is_a_guess() {
     };
     assert_eq!(room(&known), "");
     let id = format!("{}-{}", "ab".repeat(32), "cd".repeat(16));
-    let small = TooSmall {
+    let small = CapacityShortfall {
         id: id.parse().unwrap(),
         lacking_bytes: 3 << 29,
     };
-    let guessed = room(&Room {
+    let guessed = room(&CapacityCheck {
         too_small: vec![small],
         uncounted: 7,
         ..known.clone()
@@ -79,7 +79,7 @@ fn a_preview_names_who_is_too_small_and_what_is_a_guess() {
     ] {
         assert!(guessed.contains(words), "no {words:?} in: {guessed}");
     }
-    let unknown = room(&Room {
+    let unknown = room(&CapacityCheck {
         uncounted: 7,
         is_known: false,
         ..known

@@ -1,4 +1,4 @@
-//! Clocks that are wrong by years delete nothing early, and block no key.
+//! Clock skew of several years deletes nothing early, and makes no key unwritable.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -23,11 +23,11 @@ use trellis_spec::date::Trust;
 use trellis_storage::BlockName;
 use trellis_store::{ClusterStore, SecretWrapping};
 
-use super::{A_WHILE, INLINE_MAX_BYTES, Sites};
+use super::{Cluster, INLINE_MAX_BYTES, SETTLE_TIME};
 use crate::fixtures::{key, origin};
 
 const YEAR_US: i64 = 365 * 24 * 3_600_000_000;
-/// The day of lifecycle rules, which run 24 times a day.
+/// The length of a day for lifecycle rules, which run 24 times per day.
 const DAY: Duration = Duration::from_secs(240);
 /// Longer than a deadline, the clock skew, a grace period and several rounds of each worker.
 const LONG: Duration = Duration::from_secs(60);
@@ -38,7 +38,7 @@ fn large(seed: u8) -> Bytes {
 }
 
 /// Nodes with up to three replicas, which run all workers that delete.
-async fn start(simulation: &Simulation, nodes: u8) -> Sites {
+async fn start(simulation: &Simulation, nodes: u8) -> Cluster {
     let limits = Limits {
         upload_valid_s: 20,
         upload_least_s: 10,
@@ -48,38 +48,38 @@ async fn start(simulation: &Simulation, nodes: u8) -> Sites {
         collect_grace_ms: 5_000,
         ..Limits::default()
     };
-    let sites = Sites::start_with(simulation, nodes, nodes.into(), nodes.min(3), limits).await;
-    (0..nodes.into()).for_each(|at| sites.start_deleting(at));
-    simulation.sleep(A_WHILE).await;
-    sites
+    let cluster = Cluster::start_with(simulation, nodes, nodes.into(), nodes.min(3), limits).await;
+    (0..nodes.into()).for_each(|at| cluster.start_deleting(at));
+    simulation.sleep(SETTLE_TIME).await;
+    cluster
 }
 
-impl Sites {
+impl Cluster {
     fn start_deleting(&self, at: usize) {
-        let site = &self.sites[at];
-        let store = ClusterStore::new(site.coordinator.clone(), SecretWrapping::new(&[7; 32]));
+        let node = &self.nodes[at];
+        let store = ClusterStore::new(node.coordinator.clone(), SecretWrapping::new(&[7; 32]));
         let store = store.with_lifecycle_day(DAY.as_secs() * 1000);
-        let spawner = site.node.env().spawner;
-        spawner.spawn("collector", Box::pin(Collector::new(site.coordinator.clone()).run()));
+        let spawner = node.process.env().spawner;
+        spawner.spawn("collector", Box::pin(Collector::new(node.coordinator.clone()).run()));
         spawner.spawn("uploads", Box::pin(store.clone().watch_uploads()));
         spawner.spawn("lifecycle", Box::pin(store.carry_out_lifecycles()));
     }
 
     /// Restarts a node with a clock that was moved by `by_us`.
     fn restart_with_clock(&mut self, at: usize, by_us: i64) {
-        self.sites[at].node.crash();
-        self.sites[at].node.jump_clock(by_us);
-        self.restart(at, self.sites[at].left.rows.clone());
+        self.nodes[at].process.crash();
+        self.nodes[at].process.jump_clock(by_us);
+        self.restart(at, self.nodes[at].durable.rows.clone());
         self.start_deleting(at);
     }
 
     fn clock_trust(&self, at: usize) -> Trust {
-        self.sites[at].coordinator.replica.dates().trust
+        self.nodes[at].coordinator.replica.dates().trust
     }
 
     async fn configure(&self, setting: Setting, document: Option<String>) {
         let (origin, change) = (origin(), SettingsChange::from([(setting, document)]));
-        let changed = self.sites[0].store.change_settings(&origin, &self.bucket, change);
+        let changed = self.nodes[0].store.change_settings(&origin, &self.bucket, change);
         changed.await.unwrap();
     }
 
@@ -98,17 +98,17 @@ impl Sites {
         self.configure(Setting::ObjectLock, Some(ObjectLock::default().document()))
             .await;
         self.put(0, name, &SMALL).await.unwrap();
-        let (site, origin, key) = (&self.sites[0], origin(), key(name));
+        let (node, origin, key) = (&self.nodes[0], origin(), key(name));
         let (mode, until) = (
             Mode::Compliance,
-            Timestamp::from_ms(site.coordinator.creation_us() / 1000 + 3_600_000),
+            Timestamp::from_ms(node.coordinator.creation_us() / 1000 + 3_600_000),
         );
         let change = LockChange::Retention(Some(Retention { mode, until }), Bypass::None);
-        site.store
+        node.store
             .change_lock(&origin, &self.bucket, &key, None, change)
             .await
             .unwrap();
-        let version = VersionId::of(&site.store.head_object(&self.bucket, &key).await.unwrap().metadata);
+        let version = VersionId::of(&node.store.head_object(&self.bucket, &key).await.unwrap().metadata);
         assert!(version.is_some());
         DeleteObject {
             version,
@@ -117,7 +117,7 @@ impl Sites {
     }
 
     async fn delete_through(&self, at: usize, name: &str, request: DeleteObject) -> Result<(), StoreError> {
-        let store = &self.sites[at].store;
+        let store = &self.nodes[at].store;
         store
             .delete(&origin(), &self.bucket, &key(name), request)
             .await
@@ -125,7 +125,7 @@ impl Sites {
     }
 
     async fn initiate_upload(&self, name: &str) -> UploadId {
-        let (store, new) = (&self.sites[0].store, NewUpload::default());
+        let (store, new) = (&self.nodes[0].store, NewUpload::default());
         store
             .create_upload(&origin(), &self.bucket, &key(name), new)
             .await
@@ -134,7 +134,7 @@ impl Sites {
 
     /// Completes an upload with one part.
     async fn finish_upload(&self, name: &str, upload: UploadId, body: &Bytes) {
-        let (store, origin, number) = (&self.sites[0].store, origin(), 1);
+        let (store, origin, number) = (&self.nodes[0].store, origin(), 1);
         let target = PartTarget {
             key: key(name),
             upload,
@@ -160,7 +160,7 @@ impl Sites {
 
     /// Overwrites a key in every way that has a deadline. It ends with the content `large(9)`.
     async fn overwrite_in_every_way(&self, name: &str) {
-        for at in 0..self.sites.len() {
+        for at in 0..self.nodes.len() {
             self.put(at, name, &large(at as u8)).await.unwrap();
         }
         let exists = WriteCondition {
@@ -173,7 +173,7 @@ impl Sites {
         assert_eq!(self.get(0, name).await, Ok(large(8)));
 
         self.put(0, "source", &large(9)).await.unwrap();
-        let store = &self.sites[0].store;
+        let store = &self.nodes[0].store;
         let source = store.get_object(&self.bucket, &key("source")).await.unwrap();
         let copy = CopyObject {
             metadata: Metadata::default(),
@@ -190,32 +190,33 @@ impl Sites {
     }
 
     fn stored_blocks(&self) -> BTreeSet<BlockName> {
-        self.sites.iter().flat_map(|site| site.left.blocks.names()).collect()
+        self.nodes.iter().flat_map(|node| node.durable.blocks.names()).collect()
     }
 
-    /// Overwrites a key while all clocks are years ahead, which leaves the rows that earlier releases left.
+    /// Overwrites a key while all clocks are years ahead. This leaves a row with a future ballot, as earlier releases
+    /// did.
     async fn block_key(&mut self, simulation: &Simulation, name: &str) {
         for by_us in [5 * YEAR_US, -5 * YEAR_US] {
-            (0..self.sites.len()).for_each(|at| self.restart_with_clock(at, by_us));
-            simulation.sleep(A_WHILE).await;
+            (0..self.nodes.len()).for_each(|at| self.restart_with_clock(at, by_us));
+            simulation.sleep(SETTLE_TIME).await;
             if by_us > 0 {
                 self.put(0, name, &large(100)).await.unwrap();
-                simulation.sleep(A_WHILE).await;
+                simulation.sleep(SETTLE_TIME).await;
             }
         }
     }
 }
 
 #[test]
-fn clock_ahead_beside_an_offline_node_deletes_nothing_and_issues_no_future_ballot() {
+fn clock_ahead_with_an_offline_node_deletes_nothing_and_issues_no_future_ballot() {
     Simulation::run(1, |simulation| async move {
         let mut three = start(&simulation, 3).await;
         three.expire_after_days(365).await;
         three.put(0, "record", &SMALL).await.unwrap();
         let upload = three.initiate_upload("upload").await;
-        three.sites[1].node.crash();
+        three.nodes[1].process.crash();
         three.restart_with_clock(2, 5 * YEAR_US);
-        simulation.sleep(A_WHILE).await;
+        simulation.sleep(SETTLE_TIME).await;
         for seed in [1, 2] {
             three.put(0, "state", &large(seed)).await.unwrap();
         }
@@ -227,11 +228,11 @@ fn clock_ahead_beside_an_offline_node_deletes_nothing_and_issues_no_future_ballo
         assert!(three.put(2, "state", &large(3)).await.is_err());
         assert_eq!(three.get(2, "record").await, Ok(SMALL));
 
-        for site in [&three.sites[0], &three.sites[2]] {
-            assert!(site.coordinator.replica.greatest_us() <= three.sites[0].coordinator.latest_us());
+        for node in [&three.nodes[0], &three.nodes[2]] {
+            assert!(node.coordinator.replica.greatest_us() <= three.nodes[0].coordinator.latest_us());
         }
         three.restart_with_clock(1, 0);
-        three.sites[2].node.jump_clock(-5 * YEAR_US);
+        three.nodes[2].process.jump_clock(-5 * YEAR_US);
         simulation.sleep(LONG).await;
         assert_eq!(three.get(1, "record").await, Ok(SMALL));
         three.finish_upload("upload", upload, &SMALL).await;
@@ -240,10 +241,10 @@ fn clock_ahead_beside_an_offline_node_deletes_nothing_and_issues_no_future_ballo
 }
 
 #[test]
-fn clock_behind_beside_an_offline_node_backdates_no_object() {
+fn clock_behind_with_an_offline_node_backdates_no_object() {
     Simulation::run(2, |simulation| async move {
         let mut three = start(&simulation, 3).await;
-        three.sites[1].node.crash();
+        three.nodes[1].process.crash();
         three.restart_with_clock(2, -3 * YEAR_US);
         let skewed = StoreError::Unavailable("this node's clock is skewed".to_owned());
         assert_eq!(three.put(2, "object", &SMALL).await, Err(skewed));
@@ -252,22 +253,22 @@ fn clock_behind_beside_an_offline_node_backdates_no_object() {
 }
 
 #[test]
-fn two_wrong_clocks_of_five_end_no_lock() {
+fn two_skewed_clocks_of_five_expire_no_lock() {
     Simulation::run(3, |simulation| async move {
         let five = start(&simulation, 5).await;
         let request = five.put_locked("locked").await;
         for (first, second) in (0..5).flat_map(|first| (0..first).map(move |second| (first, second))) {
-            let jump = |by_us| [first, second].map(|at: usize| five.sites[at].node.jump_clock(by_us));
+            let jump = |by_us| [first, second].map(|at: usize| five.nodes[at].process.jump_clock(by_us));
             jump(YEAR_US);
-            simulation.sleep(A_WHILE).await;
+            simulation.sleep(SETTLE_TIME).await;
             for at in 0..5 {
                 assert!(five.delete_through(at, "locked", request.clone()).await.is_err());
             }
             jump(-YEAR_US);
-            simulation.sleep(A_WHILE).await;
+            simulation.sleep(SETTLE_TIME).await;
         }
-        five.sites.iter().for_each(|site| site.node.jump_clock(YEAR_US));
-        simulation.sleep(A_WHILE).await;
+        five.nodes.iter().for_each(|node| node.process.jump_clock(YEAR_US));
+        simulation.sleep(SETTLE_TIME).await;
         five.delete_through(0, "locked", request).await.unwrap();
     });
 }
@@ -276,13 +277,13 @@ fn two_wrong_clocks_of_five_end_no_lock() {
 fn key_with_a_future_ballot_is_writable_and_its_garbage_is_collected() {
     for nodes in [1, 3] {
         Simulation::run(4, |simulation| async move {
-            let mut sites = start(&simulation, nodes).await;
-            sites.block_key(&simulation, "blocked").await;
-            sites.overwrite_in_every_way("blocked").await;
+            let mut cluster = start(&simulation, nodes).await;
+            cluster.block_key(&simulation, "blocked").await;
+            cluster.overwrite_in_every_way("blocked").await;
             simulation.sleep(3 * LONG).await;
-            assert_eq!(sites.stored_blocks(), BTreeSet::from([BlockName::of(&large(9))]));
-            sites.delete(0, "blocked").await.unwrap();
-            sites.put(0, "blocked", &large(10)).await.unwrap();
+            assert_eq!(cluster.stored_blocks(), BTreeSet::from([BlockName::of(&large(9))]));
+            cluster.delete(0, "blocked").await.unwrap();
+            cluster.put(0, "blocked", &large(10)).await.unwrap();
         });
     }
 }
@@ -302,7 +303,7 @@ fn versioned_key_with_a_future_ballot_is_writable() {
                 .configure(Setting::Versioning, Versioning::Enabled.document())
                 .await;
             three.overwrite_in_every_way("blocked").await;
-            let current = three.sites[0].store.head_object(&three.bucket, &key("blocked")).await;
+            let current = three.nodes[0].store.head_object(&three.bucket, &key("blocked")).await;
             let request = DeleteObject {
                 version: VersionId::of(&current.unwrap().metadata),
                 ..DeleteObject::default()
@@ -326,7 +327,7 @@ fn default_retention_does_not_start_at_a_ballot_from_the_future() {
         one.put(0, "object", &SMALL).await.unwrap();
         one.restart_with_clock(0, -5 * YEAR_US);
         one.put(0, "object", &SMALL).await.unwrap();
-        let current = one.sites[0].store.head_object(&one.bucket, &key("object")).await;
+        let current = one.nodes[0].store.head_object(&one.bucket, &key("object")).await;
         let request = DeleteObject {
             version: VersionId::of(&current.unwrap().metadata),
             ..DeleteObject::default()
@@ -335,7 +336,7 @@ fn default_retention_does_not_start_at_a_ballot_from_the_future() {
         assert_eq!(early, Err(StoreError::ObjectLocked));
 
         one.restart_with_clock(0, YEAR_US / 100);
-        assert!(one.sites[0].coordinator.replica.confirm_date().await.unwrap());
+        assert!(one.nodes[0].coordinator.replica.confirm_date().await.unwrap());
         one.delete_through(0, "object", request).await.unwrap();
     });
 }
@@ -358,10 +359,10 @@ fn key_under_a_future_purge_watermark_is_writable() {
         let mut three = start(&simulation, 3).await;
         (0..3).for_each(|at| three.restart_with_clock(at, YEAR_US));
         three.delete(0, "purged").await.unwrap();
-        simulation.sleep(A_WHILE).await;
-        three.sites.iter().for_each(|site| site.node.jump_clock(YEAR_US));
-        simulation.sleep(A_WHILE).await;
-        let purged = TombstoneGc::new(three.sites[0].coordinator.clone()).round().await;
+        simulation.sleep(SETTLE_TIME).await;
+        three.nodes.iter().for_each(|node| node.process.jump_clock(YEAR_US));
+        simulation.sleep(SETTLE_TIME).await;
+        let purged = TombstoneGc::new(three.nodes[0].coordinator.clone()).round().await;
         assert_eq!(purged.tombstones, 1);
         (0..3).for_each(|at| three.restart_with_clock(at, -2 * YEAR_US));
         three.overwrite_in_every_way("new").await;
@@ -375,7 +376,7 @@ fn bucket_with_a_future_ballot_can_be_deleted() {
         (0..3).for_each(|at| three.restart_with_clock(at, YEAR_US));
         three.expire_after_days(1).await;
         (0..3).for_each(|at| three.restart_with_clock(at, -YEAR_US));
-        three.sites[0]
+        three.nodes[0]
             .store
             .delete_bucket(&origin(), &three.bucket)
             .await
@@ -390,7 +391,7 @@ fn single_node_pauses_expiry_after_a_jump_until_the_date_is_confirmed() {
         one.expire_after_days(365).await;
         let request = one.put_locked("locked").await;
         let upload = one.initiate_upload("upload").await;
-        one.sites[0].node.jump_clock(YEAR_US);
+        one.nodes[0].process.jump_clock(YEAR_US);
         for _ in 0..2 {
             simulation.sleep(2 * LONG).await;
             assert!(matches!(one.clock_trust(0), Trust::Jumped { .. }));
@@ -401,7 +402,7 @@ fn single_node_pauses_expiry_after_a_jump_until_the_date_is_confirmed() {
         }
         one.finish_upload("upload", upload, &large(1)).await;
 
-        assert!(one.sites[0].coordinator.replica.confirm_date().await.unwrap());
+        assert!(one.nodes[0].coordinator.replica.confirm_date().await.unwrap());
         one.restart_with_clock(0, 0);
         simulation.sleep(LONG).await;
         assert!(one.get(0, "locked").await.is_err());
@@ -414,12 +415,12 @@ fn single_node_pauses_expiry_after_a_jump_until_the_date_is_confirmed() {
 fn node_that_is_left_alone_compares_its_clock_with_the_last_confirmed_date() {
     Simulation::run(11, |simulation| async move {
         let mut three = start(&simulation, 3).await;
-        three.sites[1..].iter().for_each(|site| site.node.crash());
+        three.nodes[1..].iter().for_each(|node| node.process.crash());
         three.restart_with_clock(0, 5 * YEAR_US);
-        simulation.sleep(A_WHILE).await;
+        simulation.sleep(SETTLE_TIME).await;
         // A forced layout removes the other nodes.
-        let replica = &three.sites[0].coordinator.replica;
-        three.sites[0].standing.depend_on(vec![Vec::new()]);
+        let replica = &three.nodes[0].coordinator.replica;
+        three.nodes[0].standing.depend_on(vec![Vec::new()]);
         assert!(matches!(three.clock_trust(0), Trust::Jumped { .. }));
         assert!(replica.dates().creation_us - replica.dates().due_us > 4 * YEAR_US.unsigned_abs());
     });
@@ -432,7 +433,7 @@ fn object_written_while_a_single_node_was_behind_expires_on_time() {
         one.expire_after_days(1).await;
         one.restart_with_clock(0, -3 * YEAR_US);
         one.put(0, "object", &large(1)).await.unwrap();
-        one.sites[0].node.jump_clock(3 * YEAR_US);
+        one.nodes[0].process.jump_clock(3 * YEAR_US);
         simulation.sleep(DAY / 2).await;
         assert_eq!(one.get(0, "object").await, Ok(large(1)));
         simulation.sleep(2 * DAY).await;

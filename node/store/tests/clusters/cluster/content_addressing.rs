@@ -10,8 +10,8 @@ use trellis_s3api::settings::Settings;
 use trellis_s3api::settings::consistency::ContentAddressing;
 use trellis_s3api::store::{ObjectStore, Origin};
 
-use super::damaged_versions::is_in;
-use super::{Simulation, Sites, origin};
+use super::corrupt_versions::is_in;
+use super::{Cluster, Simulation, origin};
 
 const DELETABLE: ContentAddressing = ContentAddressing { allow_delete: true };
 
@@ -31,8 +31,8 @@ fn earlier_versions_can_parse_the_settings_of_other_buckets_only() {
 #[test]
 fn repeated_invocation_cannot_hide_or_add_content_addressing() {
     Simulation::run(1, |simulation| async move {
-        let three = Sites::three(&simulation).await;
-        let (first, second) = (&three.sites[0].store, &three.sites[1].store);
+        let three = Cluster::three(&simulation).await;
+        let (first, second) = (&three.nodes[0].store, &three.nodes[1].store);
         let origin = Origin {
             invocation: Some("repeated".to_owned()),
             ..origin()
@@ -56,16 +56,16 @@ fn repeated_invocation_cannot_hide_or_add_content_addressing() {
 #[test]
 fn salvage_keeps_content_addressing_when_settings_are_lost() {
     Simulation::run(3, |simulation| async move {
-        let mut one = Sites::start(&simulation, 1, 1).await;
+        let mut one = Cluster::start(&simulation, 1, 1).await;
         let (origin, name) = (origin(), BucketName::parse("blobs").unwrap());
-        let created = one.sites[0]
+        let created = one.nodes[0]
             .store
             .create_content_addressed_bucket(&origin, &name, DELETABLE);
         let bucket = created.await.unwrap();
         simulation.sleep(Duration::from_secs(1)).await;
         let salvaged = one.salvage_without(&simulation, |key| is_in(key, INLINE_BODIES, b'b'));
         assert_eq!(salvaged.await.lost, ["the settings of bucket blobs"]);
-        let settings = one.sites[0].store.settings_now(&bucket).await.unwrap();
+        let settings = one.nodes[0].store.settings_now(&bucket).await.unwrap();
         assert_eq!(*settings, DELETABLE.settings());
     });
 }

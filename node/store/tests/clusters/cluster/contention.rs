@@ -1,4 +1,4 @@
-//! Work in the background and clients that want the same row.
+//! Contention between garbage collection and client writes to the same row.
 
 use std::time::Duration;
 
@@ -8,42 +8,42 @@ use trellis_cluster::replica::Payload;
 use trellis_cluster::{ClusterError, Swapped, Target};
 use trellis_link::Lane;
 use trellis_spec::block::Finding;
-use trellis_spec::peer::{Answer, Call};
+use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::register::{Accepted, Content, Fetch, OpId, Purpose, Reply, Request};
 use trellis_spec::row::{Address, BlockReference, BucketId, Condition, Guard, Match, Row, Swap, VersionId};
 
-use super::{INLINE_MAX_BYTES, Simulation, Sites};
+use super::{Cluster, INLINE_MAX_BYTES, Simulation};
 
-impl Sites {
-    /// What a replica answers to a coordinator at the first node.
+impl Cluster {
+    /// Sends a request from the first node to one replica, and returns the reply.
     async fn request(&self, at: usize, target: &Target, request: Request<Row>) -> Reply<Row> {
-        let coordinator = &self.sites[0].coordinator;
+        let coordinator = &self.nodes[0].coordinator;
         let call = Call::Row {
             key: target.address.key.clone(),
             gate: target.gate.clone(),
             request,
         };
         let envelope = coordinator.place(&target.address.placement).envelope(call);
-        let asked = coordinator.call(self.sites[at].member.id, Lane::Control, envelope, Payload::Nothing);
-        let (answer, _) = asked.await;
-        let Answer::Row { reply, .. } = answer else {
-            panic!("{answer:?}");
+        let pending = coordinator.call(self.nodes[at].member.id, Lane::Control, envelope, Payload::Nothing);
+        let (response, _) = pending.await;
+        let CallReply::Row { reply, .. } = response else {
+            panic!("{response:?}");
         };
         reply
     }
 }
 
-/// The collector asks about a row of which one replica holds something newer, while all have promised to take a client's value.
-/// To find out which value counts it would have to propose it again, above the client's, who would have to begin again.
+/// The collector checks a row that has a newer value on one replica, while all replicas have promised a client's
+/// ballot. To settle the row, it would have to propose above that ballot, which would force the client to retry.
 #[test]
-fn the_collector_gives_way_to_a_conditional_write() {
+fn the_collector_does_not_preempt_a_conditional_write() {
     Simulation::run(44, |simulation| async move {
-        let sites = Sites::three(&simulation).await;
-        let coordinator = &sites.sites[0].coordinator;
+        let cluster = Cluster::three(&simulation).await;
+        let coordinator = &cluster.nodes[0].coordinator;
         let body = Bytes::from(vec![7; INLINE_MAX_BYTES + 1]);
-        sites.put(0, "object", &body).await.unwrap();
+        cluster.put(0, "object", &body).await.unwrap();
         simulation.sleep(Duration::from_secs(1)).await;
-        let references = coordinator.replica.keeper().references().walk(None, 1).unwrap();
+        let references = coordinator.replica.block_store().references().walk(None, 1).unwrap();
         let (_, held) = references.found[0].clone();
         let replaced = BlockReference {
             version: VersionId([9; 16]),
@@ -60,16 +60,19 @@ fn the_collector_gives_way_to_a_conditional_write() {
             ..old.clone()
         };
         assert_eq!(
-            sites.request(0, &target, Request::Write(newer.clone())).await,
+            cluster.request(0, &target, Request::Write(newer.clone())).await,
             Reply::Accept
         );
         let ballot = coordinator.stamp(newer.ballot);
         for at in 0..3 {
             let purpose = Purpose::Propose;
-            let promised = sites.request(at, &target, Request::Prepare { ballot, purpose }).await;
+            let promised = cluster.request(at, &target, Request::Prepare { ballot, purpose }).await;
             assert!(matches!(promised, Reply::Promise { .. }), "{promised:?}");
         }
-        assert!(!is_dead(coordinator, &replaced).await, "nobody can say now");
+        assert!(
+            !is_dead(coordinator, &replaced).await,
+            "the inquiry must not preempt the promise"
+        );
         let written = Accepted {
             ballot,
             op: OpId([2; 16]),
@@ -78,7 +81,7 @@ fn the_collector_gives_way_to_a_conditional_write() {
         };
         for at in 0..3 {
             assert_eq!(
-                sites.request(at, &target, Request::Accept(written.clone())).await,
+                cluster.request(at, &target, Request::Accept(written.clone())).await,
                 Reply::Accept
             );
         }
@@ -86,15 +89,15 @@ fn the_collector_gives_way_to_a_conditional_write() {
     });
 }
 
-/// The collector settles a row between the two round trips of a conditional write: the value that was there is there again,
-/// under a stamp above the client's. That is no rival's.
+/// The collector settles a row between the two round trips of a conditional write, so the same value is accepted again
+/// above the client's ballot. That is not a competing write.
 #[test]
-fn a_conditional_write_is_told_of_no_conflict_where_only_the_collector_came_between() {
+fn conditional_write_succeeds_if_only_the_collector_intervened() {
     Simulation::run(45, |simulation| async move {
-        let sites = Sites::three(&simulation).await;
-        let (client, collector) = (&sites.sites[0].coordinator, &sites.sites[1].coordinator);
-        sites.put(0, "object", &Bytes::from_static(b"old")).await.unwrap();
-        let target = Target::of(Address::object(BucketId(sites.bucket.id.0), 1, b"object"));
+        let cluster = Cluster::three(&simulation).await;
+        let (client, collector) = (&cluster.nodes[0].coordinator, &cluster.nodes[1].coordinator);
+        cluster.put(0, "object", &Bytes::from_static(b"old")).await.unwrap();
+        let target = Target::of(Address::object(BucketId(cluster.bucket.id.0), 1, b"object"));
         let decided = async {
             simulation.sleep(Duration::from_secs(1)).await;
             let until_us = collector.env.clock.wall_us();

@@ -15,8 +15,8 @@ use trellis_s3api::store::multipart::{Completion, NamedPart};
 use trellis_s3api::store::{NewUpload, ObjectStore, PartTarget};
 use trellis_storage::Change;
 
-use super::damaged_versions::is_in;
-use super::{INLINE_MAX_BYTES, Limits, Simulation, Sites, key, origin};
+use super::corrupt_versions::is_in;
+use super::{Cluster, INLINE_MAX_BYTES, Limits, Simulation, key, origin};
 
 const SECOND: Duration = Duration::from_secs(1);
 const REPAIR: Duration = Duration::from_secs(15);
@@ -44,7 +44,7 @@ fn item_key() -> ItemKey {
     ItemKey { partition, sort }
 }
 
-impl Sites {
+impl Cluster {
     async fn with_short_deadlines(simulation: &Simulation, nodes: u8) -> Self {
         let limits = Limits {
             tombstone_age_s: 20,
@@ -53,18 +53,18 @@ impl Sites {
             collect_grace_ms: 1_000,
             ..Limits::default()
         };
-        Sites::start_within(simulation, nodes, nodes.into(), limits).await
+        Cluster::start_within(simulation, nodes, nodes.into(), limits).await
     }
 
     /// Nodes whose versioned bucket has rows of every kind except fences, which need more nodes than replicas.
     async fn with_every_kind(simulation: &Simulation, nodes: u8) -> Self {
-        let sites = Sites::with_short_deadlines(simulation, nodes).await;
-        let (store, bucket, origin) = (&sites.sites[0].store, &sites.bucket, &origin());
-        sites.delete(0, "purged").await.unwrap();
-        sites.put(0, "legacy", &SMALL).await.unwrap();
-        sites.enable_versioning().await;
-        sites.put(0, "small", &SMALL).await.unwrap();
-        sites.put(0, "large", &large()).await.unwrap();
+        let cluster = Cluster::with_short_deadlines(simulation, nodes).await;
+        let (store, bucket, origin) = (&cluster.nodes[0].store, &cluster.bucket, &origin());
+        cluster.delete(0, "purged").await.unwrap();
+        cluster.put(0, "legacy", &SMALL).await.unwrap();
+        cluster.enable_versioning().await;
+        cluster.put(0, "small", &SMALL).await.unwrap();
+        cluster.put(0, "large", &large()).await.unwrap();
 
         let annotation = PutAnnotation {
             name: AnnotationName::parse("note").unwrap(),
@@ -92,7 +92,7 @@ impl Sites {
         let completed = store.complete_upload(origin, bucket, &parts, &target.upload, completion, condition);
         completed.await.unwrap();
 
-        sites.insert_item(item_key()).await;
+        cluster.insert_item(item_key()).await;
         store.create_key("key", false).await.unwrap();
         store.create_secret("secret").await.unwrap();
         // A failed deletion leaves the gates of the items.
@@ -101,13 +101,13 @@ impl Sites {
             Err(StoreError::BucketNotEmpty)
         );
         simulation.sleep(40 * SECOND).await;
-        sites
+        cluster
     }
 
     async fn insert_item(&self, key: ItemKey) {
         let (token, value) = (None, Some(SMALL));
         let writes = vec![ItemWrite { key, token, value }];
-        self.sites[0].store.write_items(&self.bucket, writes).await.unwrap();
+        self.nodes[0].store.write_items(&self.bucket, writes).await.unwrap();
     }
 
     /// The problems that remain after rows of this kind were corrupt.
@@ -118,7 +118,7 @@ impl Sites {
 
     /// Reads every object, the item and the control rows through the first node.
     async fn read_everything(&self) -> Result<(), StoreError> {
-        let store = &self.sites[0].store;
+        let store = &self.nodes[0].store;
         assert_eq!(store.bucket_now(&self.bucket.name).await?.unwrap().id, self.bucket.id);
         for (name, body) in [
             ("legacy", SMALL),
@@ -145,7 +145,7 @@ impl Sites {
 
     /// Runs the collector long enough to delete the blocks that it finds dead.
     async fn collect(&self, simulation: &Simulation) {
-        let mut collector = Collector::new(self.sites[0].coordinator.clone());
+        let mut collector = Collector::new(self.nodes[0].coordinator.clone());
         for _ in 0..4 {
             simulation.sleep(10 * SECOND).await;
             collector.round().await;
@@ -156,7 +156,7 @@ impl Sites {
 #[test]
 fn every_kind_of_row_is_served_by_other_replicas_and_repaired_from_them() {
     Simulation::run(1, |simulation| async move {
-        let three = Sites::with_every_kind(&simulation, 3).await;
+        let three = Cluster::with_every_kind(&simulation, 3).await;
         let mut problems = Vec::new();
         for kind in KINDS.split(' ') {
             if three.corrupt_at(0, |stored| is_among(stored, kind)) == 0 {
@@ -168,7 +168,7 @@ fn every_kind_of_row_is_served_by_other_replicas_and_repaired_from_them() {
             problems.extend(three.problems(kind).await);
         }
         assert_eq!(problems, [""; 0]);
-        three.sites[2].node.crash();
+        three.nodes[2].process.crash();
         three.read_everything().await.unwrap();
         three.write_everywhere().await;
     });
@@ -177,7 +177,7 @@ fn every_kind_of_row_is_served_by_other_replicas_and_repaired_from_them() {
 #[test]
 fn a_single_node_restores_the_rows_that_follow_from_others() {
     Simulation::run(2, |simulation| async move {
-        let mut one = Sites::with_every_kind(&simulation, 1).await;
+        let mut one = Cluster::with_every_kind(&simulation, 1).await;
         let mut problems = Vec::new();
         for kind in DERIVED_KINDS.split(' ') {
             if one.corrupt_at(0, |stored| is_among(stored, kind)) == 0 {
@@ -185,13 +185,13 @@ fn a_single_node_restores_the_rows_that_follow_from_others() {
             }
             simulation.sleep(SECOND).await;
             // The restart empties the caches from which some rows could be restored.
-            one.restart(0, one.sites[0].left.rows.clone());
+            one.restart(0, one.nodes[0].durable.rows.clone());
             simulation.sleep(REPAIR).await;
             problems.extend(one.problems(kind).await);
         }
         assert_eq!(problems, [""; 0]);
         one.write_everywhere().await;
-        let deleted = one.sites[0].store.delete_bucket(&origin(), &one.bucket).await;
+        let deleted = one.nodes[0].store.delete_bucket(&origin(), &one.bucket).await;
         assert_eq!(deleted, Err(StoreError::BucketNotEmpty));
     });
 }
@@ -199,7 +199,7 @@ fn a_single_node_restores_the_rows_that_follow_from_others() {
 #[test]
 fn salvage_resolves_the_rows_that_no_request_can_replace() {
     Simulation::run(3, |simulation| async move {
-        let mut one = Sites::with_every_kind(&simulation, 1).await;
+        let mut one = Cluster::with_every_kind(&simulation, 1).await;
         let is_lost = |stored: &[u8]| is_among(stored, "ha he hg hk hl hn hu");
         one.salvage_without(&simulation, is_lost).await;
         one.collect(&simulation).await;
@@ -218,8 +218,8 @@ fn salvage_resolves_the_rows_that_no_request_can_replace() {
 #[test]
 fn corrupt_rows_neither_stop_the_collector_nor_release_their_blocks() {
     Simulation::run(4, |simulation| async move {
-        let one = Sites::with_every_kind(&simulation, 1).await;
-        let blocks = || one.sites[0].left.blocks.names();
+        let one = Cluster::with_every_kind(&simulation, 1).await;
+        let blocks = || one.nodes[0].durable.blocks.names();
         let kept = blocks();
         one.corrupt_all(|stored| is_among(stored, "ha hl hm hp hv"));
         let garbage = one.put_version("garbage", &vec![8; INLINE_MAX_BYTES + 1].into()).await;
@@ -233,17 +233,17 @@ fn corrupt_rows_neither_stop_the_collector_nor_release_their_blocks() {
 #[test]
 fn a_corrupt_reference_is_copied_from_another_replica_and_collected_with_its_object() {
     Simulation::run(5, |simulation| async move {
-        let three = Sites::with_short_deadlines(&simulation, 3).await;
+        let three = Cluster::with_short_deadlines(&simulation, 3).await;
         three.put(0, "large", &large()).await.unwrap();
         simulation.sleep(SECOND).await;
-        three.sites[1].node.crash();
+        three.nodes[1].process.crash();
         three.corrupt_all(|stored| stored[0] == BLOCK_REFERENCES);
         three.collect(&simulation).await;
         assert_eq!(three.corrupt_rows(0), [""; 0]);
-        assert_eq!(three.sites[0].left.blocks.names().len(), 1);
+        assert_eq!(three.nodes[0].durable.blocks.names().len(), 1);
         three.delete(0, "large").await.unwrap();
         three.collect(&simulation).await;
-        assert_eq!(three.sites[0].left.blocks.names().len(), 0);
+        assert_eq!(three.nodes[0].durable.blocks.names().len(), 0);
     });
 }
 
@@ -251,7 +251,7 @@ fn a_corrupt_reference_is_copied_from_another_replica_and_collected_with_its_obj
 fn a_corrupt_reference_keeps_its_block_when_another_object_releases_it() {
     for salvages in [false, true] {
         Simulation::run(6, |simulation| async move {
-            let mut one = Sites::with_short_deadlines(&simulation, 1).await;
+            let mut one = Cluster::with_short_deadlines(&simulation, 1).await;
             one.put(0, "kept", &large()).await.unwrap();
             let is_reference = |stored: &[u8]| stored[0] == BLOCK_REFERENCES;
             match salvages {
@@ -271,7 +271,7 @@ fn a_corrupt_reference_keeps_its_block_when_another_object_releases_it() {
 fn a_block_with_a_corrupt_mark_is_collected_only_if_it_has_no_reference() {
     for (is_referenced, is_written_again) in [(true, false), (false, true), (false, false)] {
         Simulation::run(7, |simulation| async move {
-            let one = Sites::with_short_deadlines(&simulation, 1).await;
+            let one = Cluster::with_short_deadlines(&simulation, 1).await;
             one.put(0, "large", &large()).await.unwrap();
             let mut keys = one.stored_rows().into_iter().map(|(key, _)| key);
             let reference = keys.find(|key| key[0] == BLOCK_REFERENCES).unwrap();
@@ -282,13 +282,13 @@ fn a_block_with_a_corrupt_mark_is_collected_only_if_it_has_no_reference() {
                 one.delete(0, "large").await.unwrap();
                 batch.push((reference, Change::Remove));
             }
-            one.sites[0].coordinator.replica.cells().rows.apply(batch).unwrap();
+            one.nodes[0].coordinator.replica.cells().rows.apply(batch).unwrap();
             one.corrupt_all(|stored| stored[0] == BLOCK_MARKS);
             if is_written_again {
                 one.put(0, "large", &large()).await.unwrap();
             }
             one.collect(&simulation).await;
-            let blocks = one.sites[0].left.blocks.names().len();
+            let blocks = one.nodes[0].durable.blocks.names().len();
             assert_eq!(blocks, usize::from(is_referenced || is_written_again));
             assert_eq!(one.corrupt_rows(0), [""; 0]);
         });
@@ -298,12 +298,12 @@ fn a_block_with_a_corrupt_mark_is_collected_only_if_it_has_no_reference() {
 #[test]
 fn a_node_starts_although_its_first_layout_is_corrupt() {
     Simulation::run(8, |simulation| async move {
-        let mut one = Sites::start(&simulation, 1, 1).await;
+        let mut one = Cluster::start(&simulation, 1, 1).await;
         one.put(0, "small", &SMALL).await.unwrap();
         one.corrupt_all(|stored| stored.starts_with(&[LAYOUTS, layout_record::CONTENTS]));
         // This write makes the corruption durable before the repair runs.
         one.put(0, "other", &SMALL).await.unwrap();
-        one.restart(0, one.sites[0].left.rows.clone());
+        one.restart(0, one.nodes[0].durable.rows.clone());
         simulation.sleep(REPAIR).await;
         assert_eq!(one.get(0, "small").await, Ok(SMALL));
         assert_eq!(one.corrupt_rows(0), [""; 0]);

@@ -1,4 +1,4 @@
-//! Webhooks are told of every object that there is, wherever the node crashed that wrote it.
+//! Every stored object has an event notification, no matter when its coordinator crashed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,15 +11,15 @@ use trellis_s3api::settings::{Setting, SettingsChange};
 use trellis_s3api::store::{ObjectStore, PutObject};
 use trellis_store::{ClusterStore, SecretWrapping};
 
-use super::{Sites, key, origin};
+use super::{Cluster, key, origin};
 
-const WANTED: &str = "<NotificationConfiguration><QueueConfiguration><Id>all</Id>\
+const CONFIGURATION: &str = "<NotificationConfiguration><QueueConfiguration><Id>all</Id>\
     <Queue>arn:trellis:sqs::audit:webhook</Queue><Event>s3:ObjectCreated:*</Event>\
     </QueueConfiguration></NotificationConfiguration>";
 
-impl Sites {
-    /// The store of a node that tells a webhook.
-    fn telling(&self, at: usize) -> (ClusterStore, Arc<Queue>) {
+impl Cluster {
+    /// A store on this node with a webhook, and its event queue.
+    fn store_with_webhook(&self, at: usize) -> (ClusterStore, Arc<Queue>) {
         let webhook = WebhookConfig {
             name: "audit".to_owned(),
             url: "http://127.0.0.1:1/".to_owned(),
@@ -27,25 +27,25 @@ impl Sites {
             ca_file: None,
             queue_max: 1_000,
         };
-        let site = &self.sites[at];
-        let rows = site.coordinator.replica.cells().rows.clone();
-        let queue = open(&site.node.env(), rows, &[webhook]).unwrap();
+        let node = &self.nodes[at];
+        let rows = node.coordinator.replica.cells().rows.clone();
+        let queue = open(&node.process.env(), rows, &[webhook]).unwrap();
         let wrapping = SecretWrapping::new(&[7; 32]);
-        let store = ClusterStore::with_events(site.coordinator.clone(), wrapping, Some(queue.clone()));
+        let store = ClusterStore::with_events(node.coordinator.clone(), wrapping, Some(queue.clone()));
         (store, queue)
     }
 }
 
 #[test]
-fn every_object_that_a_crash_leaves_behind_has_its_event() {
+fn every_object_that_survives_a_crash_has_its_event() {
     const SEEDS: u64 = 6;
     const OBJECTS: usize = 12;
     let mut seen = [0; 2];
     for seed in 0..SEEDS {
-        let (there, told) = Simulation::run(seed, |simulation| async move {
-            let mut three = Sites::three(&simulation).await;
-            let change = SettingsChange::from([(Setting::Notification, Some(WANTED.to_owned()))]);
-            let (store, _) = three.telling(0);
+        let (stored, notified) = Simulation::run(seed, |simulation| async move {
+            let mut three = Cluster::three(&simulation).await;
+            let change = SettingsChange::from([(Setting::Notification, Some(CONFIGURATION.to_owned()))]);
+            let (store, _) = three.store_with_webhook(0);
             store.change_settings(&origin(), &three.bucket, change).await.unwrap();
             for number in 0..OBJECTS {
                 let (store, bucket, name) = (store.clone(), three.bucket.clone(), key(&format!("object {number}")));
@@ -55,36 +55,36 @@ fn every_object_that_a_crash_leaves_behind_has_its_event() {
                         .put_object(&origin(), &bucket, &name, PutObject::default(), body)
                         .await;
                 };
-                three.sites[0].node.env().spawner.spawn("client", Box::pin(put));
+                three.nodes[0].process.env().spawner.spawn("client", Box::pin(put));
             }
             simulation.sleep(Duration::from_micros(500 * simulation.draw(40))).await;
-            three.sites[0].node.crash();
-            let rows = three.sites[0].left.rows.clone();
+            three.nodes[0].process.crash();
+            let rows = three.nodes[0].durable.rows.clone();
             three.restart(0, rows);
-            let (store, queue) = three.telling(0);
-            three.sites[0]
-                .node
+            let (store, queue) = three.store_with_webhook(0);
+            three.nodes[0]
+                .process
                 .env()
                 .spawner
                 .spawn("events", Box::pin(store.settle_events()));
             simulation.sleep(Duration::from_secs(25)).await;
             let waiting = queue.events("audit", three.bucket.name.as_str()).unwrap();
-            let told: Vec<String> = waiting.into_iter().map(|event| event.key).collect();
-            let mut there = 0;
+            let notified: Vec<String> = waiting.into_iter().map(|event| event.key).collect();
+            let mut stored = 0;
             for number in 0..OBJECTS {
                 let name = format!("object {number}");
                 if three.get(1, &name).await.is_ok() {
                     assert!(
-                        told.contains(&name),
-                        "seed {seed}: {name} is there, and told was {told:?}"
+                        notified.contains(&name),
+                        "seed {seed}: {name} exists, but the events are {notified:?}"
                     );
-                    there += 1;
+                    stored += 1;
                 }
             }
-            (there, told.len())
+            (stored, notified.len())
         });
-        seen[0] += there;
-        seen[1] += told;
+        seen[0] += stored;
+        seen[1] += notified;
     }
     assert!(
         seen[0] > 0 && seen[0] < SEEDS as usize * OBJECTS && seen[1] >= seen[0],

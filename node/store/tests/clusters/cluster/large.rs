@@ -5,25 +5,25 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use trellis_cluster::Limits;
-use trellis_cluster::inventory::evidence::mine;
+use trellis_cluster::inventory::evidence::assigned_partitions;
 use trellis_spec::layout::Partition;
 
-use super::{Simulation, Sites};
+use super::{Cluster, Simulation};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-async fn cluster(simulation: &Simulation, nodes: u8) -> Sites {
-    Sites::start_with(simulation, nodes, nodes.into(), 3, Limits::default()).await
+async fn start(simulation: &Simulation, nodes: u8) -> Cluster {
+    Cluster::start_with(simulation, nodes, nodes.into(), 3, Limits::default()).await
 }
 
 /// The requests per second that an average node of an idle cluster serves.
 fn idle_request_rate(nodes: u8) -> u64 {
     Simulation::run(1, |simulation| async move {
         const MEASURED_S: u32 = 12;
-        let sites = cluster(&simulation, nodes).await;
+        let cluster = start(&simulation, nodes).await;
         let served = || -> u64 {
-            let each = sites.sites.iter();
-            each.map(|site| site.handed.replies.load(Ordering::Relaxed)).sum()
+            let each = cluster.nodes.iter();
+            each.map(|node| node.pulled.replies.load(Ordering::Relaxed)).sum()
         };
         simulation.sleep(3 * SECOND).await;
         let before = served();
@@ -35,7 +35,7 @@ fn idle_request_rate(nodes: u8) -> u64 {
 #[test]
 fn idle_request_rate_of_a_node_does_not_grow_with_the_cluster() {
     let (smaller, larger) = (idle_request_rate(21), idle_request_rate(41));
-    // Ten greetings and three exchanges of layouts, and some comparisons.
+    // Ten greetings, three gossip exchanges, and some digest comparisons.
     assert!((12..=20).contains(&smaller), "{smaller} requests per second");
     assert!((12..=smaller + 1).contains(&larger), "{larger} after {smaller}");
 }
@@ -43,16 +43,16 @@ fn idle_request_rate_of_a_node_does_not_grow_with_the_cluster() {
 #[test]
 fn layout_and_announcements_reach_every_node_of_a_large_cluster() {
     Simulation::run(2, |simulation| async move {
-        let (sites, body) = (cluster(&simulation, 13).await, Bytes::from_static(b"body"));
-        sites.put(0, "object", &body).await.unwrap();
-        sites.change(0, &[2, 7, 13]).await;
-        sites.until_moved(&simulation, 0).await;
+        let (cluster, body) = (start(&simulation, 13).await, Bytes::from_static(b"body"));
+        cluster.put(0, "object", &body).await.unwrap();
+        cluster.change(0, &[2, 7, 13]).await;
+        cluster.until_moved(&simulation, 0).await;
         simulation.sleep(10 * SECOND).await;
-        let first = sites.sites[0].coordinator.layouts().now();
+        let first = cluster.nodes[0].coordinator.layouts().now();
         assert_eq!(first.heard().announcements().count(), 3 * 2 * 16);
-        for (at, site) in sites.sites.iter().enumerate() {
-            assert_eq!(site.coordinator.layouts().now().heard(), first.heard(), "node {at}");
-            assert_eq!(sites.get(at, "object").await.unwrap(), body);
+        for (at, node) in cluster.nodes.iter().enumerate() {
+            assert_eq!(node.coordinator.layouts().now().heard(), first.heard(), "node {at}");
+            assert_eq!(cluster.get(at, "object").await.unwrap(), body);
         }
     });
 }
@@ -61,31 +61,31 @@ fn layout_and_announcements_reach_every_node_of_a_large_cluster() {
 #[test]
 fn outage_in_a_large_cluster_affects_only_the_partitions_shared_with_the_node() {
     Simulation::run(3, |simulation| async move {
-        let mut sites = cluster(&simulation, 13).await;
-        let layout = sites.world.layout.clone();
-        let holds_first = |site: &super::Site| layout.holds(site.member.id, Partition(0));
-        let at = sites.sites.iter().position(holds_first).unwrap();
-        let (failed, others) = (sites.sites[at].member.id, || (0..13).filter(|other| *other != at));
+        let mut cluster = start(&simulation, 13).await;
+        let layout = cluster.world.layout.clone();
+        let holds_first = |node: &super::Node| layout.holds(node.member.id, Partition(0));
+        let at = cluster.nodes.iter().position(holds_first).unwrap();
+        let (failed, others) = (cluster.nodes[at].member.id, || (0..13).filter(|other| *other != at));
         simulation.sleep(19 * SECOND).await;
         let crashed_at = simulation.now();
-        sites.sites[at].node.crash();
+        cluster.nodes[at].process.crash();
         simulation.sleep(3 * SECOND).await;
         for other in others() {
-            let coordinator = &sites.sites[other].coordinator;
-            let mut shared = mine(&coordinator.layouts().now());
+            let coordinator = &cluster.nodes[other].coordinator;
+            let mut shared = assigned_partitions(&coordinator.layouts().now());
             shared.retain(|partition| layout.holds(failed, *partition));
             assert!(coordinator.away().contains_key(&failed), "node {other}");
-            assert_eq!(sites.evidence(other).outdated, shared, "node {other}");
+            assert_eq!(cluster.evidence(other).outdated, shared, "node {other}");
         }
 
-        let rows = sites.sites[at].left.rows.clone();
-        sites.restart(at, rows);
+        let rows = cluster.nodes[at].durable.rows.clone();
+        cluster.restart(at, rows);
         simulation.sleep(23 * SECOND).await;
         for other in others() {
-            let coordinator = &sites.sites[other].coordinator;
-            assert!(coordinator.away().is_empty() && sites.evidence(other).outdated.is_empty());
-            let whole = coordinator.repairs().copies.whole();
-            for (partition, seen) in whole.iter().filter(|(partition, _)| layout.is_of_blocks(**partition)) {
+            let coordinator = &cluster.nodes[other].coordinator;
+            assert!(coordinator.away().is_empty() && cluster.evidence(other).outdated.is_empty());
+            let in_sync = coordinator.repairs().copies.in_sync();
+            for (partition, seen) in in_sync.iter().filter(|(partition, _)| layout.is_of_blocks(**partition)) {
                 assert_eq!(seen.at > crashed_at, layout.holds(failed, *partition), "{partition:?}");
             }
         }

@@ -1,4 +1,4 @@
-//! Whose blocks are lost, when no node has them any more.
+//! The report of objects whose blocks no node has any more.
 
 use std::ops::Bound;
 use std::time::Duration;
@@ -16,19 +16,19 @@ use trellis_s3api::store::versions::{DeleteObject, ObjectVersion, VersionBound, 
 use trellis_s3api::store::{CopyObject, NewUpload, ObjectStore, PartTarget};
 use trellis_storage::BlockName;
 
-use super::repairs::A_ROUND;
-use super::{INLINE_MAX_BYTES, Simulation, Sites, key, origin};
+use super::repairs::REPAIR_ROUND;
+use super::{Cluster, INLINE_MAX_BYTES, Simulation, key, origin};
 
-/// Long enough for all to compare what they were asked to.
-const A_WHILE: Duration = Duration::from_secs(10);
+/// Long enough for all nodes to finish a requested repair.
+const SETTLE_TIME: Duration = Duration::from_secs(10);
 
 fn body(filled_with: u8) -> Bytes {
     Bytes::from(vec![filled_with; INLINE_MAX_BYTES + 1])
 }
 
-impl Sites {
+impl Cluster {
     async fn copy(&self, from: &str, to: &str) {
-        let store = &self.sites[0].store;
+        let store = &self.nodes[0].store;
         let source = store.get_object(&self.bucket, &key(from)).await.unwrap();
         let copy = CopyObject {
             metadata: Metadata::default(),
@@ -42,9 +42,9 @@ impl Sites {
         copied.await.unwrap();
     }
 
-    /// Begins an upload, and sends one part.
+    /// Initiates a multipart upload, and uploads one part.
     async fn upload(&self, name: &str, number: u16, part: Bytes) -> (UploadId, NamedPart) {
-        let (store, origin, new) = (&self.sites[0].store, origin(), NewUpload::default());
+        let (store, origin, new) = (&self.nodes[0].store, origin(), NewUpload::default());
         let upload = store
             .create_upload(&origin, &self.bucket, &key(name), new)
             .await
@@ -64,38 +64,41 @@ impl Sites {
     }
 
     fn lose_everywhere(&self, filled_with: &[u8]) {
-        for site in &self.sites {
+        for node in &self.nodes {
             for filled_with in filled_with {
-                assert!(site.left.blocks.lose(BlockName::of(&body(*filled_with))));
+                assert!(node.durable.blocks.lose(BlockName::of(&body(*filled_with))));
             }
-            site.coordinator.compare_now();
+            node.coordinator.compare_now();
         }
     }
 }
 
 #[test]
-fn objects_copies_and_uploads_of_lost_blocks_are_told_as_what_they_are() {
+fn report_identifies_objects_copies_and_uploads_with_lost_blocks() {
     Simulation::run(42, |simulation| async move {
-        let sites = Sites::three(&simulation).await;
+        let cluster = Cluster::three(&simulation).await;
         let odd = "ö/\u{1b}[31m red";
-        sites.put(0, odd, &body(1)).await.unwrap();
-        sites.copy(odd, "twin").await;
-        let (film, part) = sites.upload("film", 3, body(2)).await;
+        cluster.put(0, odd, &body(1)).await.unwrap();
+        cluster.copy(odd, "twin").await;
+        let (film, part) = cluster.upload("film", 3, body(2)).await;
         let completion = Completion {
             parts: vec![part],
             ..Completion::default()
         };
-        let (store, origin, name) = (&sites.sites[0].store, origin(), key("film"));
+        let (store, origin, name) = (&cluster.nodes[0].store, origin(), key("film"));
         let condition = WriteCondition::none();
-        let completed = store.complete_upload(&origin, &sites.bucket, &name, &film, completion, condition);
+        let completed = store.complete_upload(&origin, &cluster.bucket, &name, &film, completion, condition);
         completed.await.unwrap();
-        let (draft, _) = sites.upload("draft", 7, body(3)).await;
-        sites.put(0, "well", &body(4)).await.unwrap();
-        simulation.sleep(A_ROUND).await;
-        assert_eq!(sites.sites[0].coordinator.lost_objects(9).await, LostObjects::default());
+        let (draft, _) = cluster.upload("draft", 7, body(3)).await;
+        cluster.put(0, "well", &body(4)).await.unwrap();
+        simulation.sleep(REPAIR_ROUND).await;
+        assert_eq!(
+            cluster.nodes[0].coordinator.lost_objects(9).await,
+            LostObjects::default()
+        );
 
-        sites.lose_everywhere(&[1, 2, 3]);
-        simulation.sleep(A_WHILE).await;
+        cluster.lose_everywhere(&[1, 2, 3]);
+        simulation.sleep(SETTLE_TIME).await;
         let lost = |name: &str, upload: Option<&UploadId>, parts: &[u16]| LostObject {
             bucket: Some("bucket".to_owned()),
             key: name.to_owned(),
@@ -108,10 +111,10 @@ fn objects_copies_and_uploads_of_lost_blocks_are_told_as_what_they_are() {
             lost("twin", None, &[]),
             lost(odd, None, &[]),
         ];
-        for site in &sites.sites {
-            let told = site.coordinator.lost_objects(9).await;
-            assert_eq!((&told.objects[..], told.more), (&all[..], 0));
-            let some = site.coordinator.lost_objects(1).await;
+        for node in &cluster.nodes {
+            let report = node.coordinator.lost_objects(9).await;
+            assert_eq!((&report.objects[..], report.more), (&all[..], 0));
+            let some = node.coordinator.lost_objects(1).await;
             assert_eq!((some.objects.len(), some.more), (1, 3));
         }
         assert_eq!(
@@ -119,21 +122,21 @@ fn objects_copies_and_uploads_of_lost_blocks_are_told_as_what_they_are() {
             r#"incomplete multipart upload of object "draft" in bucket "bucket""#
         );
 
-        // What is deleted, or written again, is not told any more.
-        sites.delete(0, "twin").await.unwrap();
-        sites.put(0, odd, &Bytes::from_static(b"again")).await.unwrap();
-        let told = sites.sites[1].coordinator.lost_objects(9).await;
-        assert_eq!(told.objects, all[..2]);
+        // Deleted and overwritten objects are no longer reported.
+        cluster.delete(0, "twin").await.unwrap();
+        cluster.put(0, odd, &Bytes::from_static(b"again")).await.unwrap();
+        let report = cluster.nodes[1].coordinator.lost_objects(9).await;
+        assert_eq!(report.objects, all[..2]);
     });
 }
 
 #[test]
 fn versions_with_lost_blocks_are_reported_until_no_version_shares_the_blocks() {
     Simulation::run(43, |simulation| async move {
-        let sites = Sites::three(&simulation).await;
-        let (store, origin, bucket) = (&sites.sites[0].store, origin(), &sites.bucket);
-        sites.put(0, "legacy", &body(1)).await.unwrap();
-        sites.enable_object_lock().await;
+        let cluster = Cluster::three(&simulation).await;
+        let (store, origin, bucket) = (&cluster.nodes[0].store, origin(), &cluster.bucket);
+        cluster.put(0, "legacy", &body(1)).await.unwrap();
+        cluster.enable_object_lock().await;
         let delete = async |name: &str, version| {
             let request = DeleteObject {
                 version: Some(version),
@@ -149,9 +152,9 @@ fn versions_with_lost_blocks_are_reported_until_no_version_shares_the_blocks() {
         restored.await.unwrap();
         delete("legacy", VersionId::null()).await;
         for filled_with in [2, 2, 4] {
-            sites.put(0, "noncurrent", &body(filled_with)).await.unwrap();
+            cluster.put(0, "noncurrent", &body(filled_with)).await.unwrap();
         }
-        let (film, part) = sites.upload("film", 3, body(3)).await;
+        let (film, part) = cluster.upload("film", 3, body(3)).await;
         let completion = Completion {
             parts: vec![part],
             ..Completion::default()
@@ -159,12 +162,12 @@ fn versions_with_lost_blocks_are_reported_until_no_version_shares_the_blocks() {
         let (name, condition) = (key("film"), WriteCondition::none());
         let completed = store.complete_upload(&origin, bucket, &name, &film, completion, condition);
         completed.await.unwrap();
-        simulation.sleep(A_ROUND).await;
+        simulation.sleep(REPAIR_ROUND).await;
 
-        sites.lose_everywhere(&[1, 2, 3]);
-        simulation.sleep(A_WHILE).await;
+        cluster.lose_everywhere(&[1, 2, 3]);
+        simulation.sleep(SETTLE_TIME).await;
         let lost = async || {
-            let lost = sites.sites[1].coordinator.lost_objects(9).await.objects;
+            let lost = cluster.nodes[1].coordinator.lost_objects(9).await.objects;
             lost.into_iter().map(|object| object.key).collect::<Vec<_>>()
         };
         assert_eq!(lost().await, ["film", "legacy", "noncurrent"]);

@@ -1,7 +1,7 @@
-//! What lies on people's disks, byte by byte: `on_disk.txt` has one value of each kind, as it was first written.
+//! The stored formats, byte for byte: `on_disk.txt` has one value of each kind, as it was first released.
 //!
-//! A line that changes means that rows that are there already become unreadable, or are looked for in another partition.
-//! So no line is ever changed but together with a way to read the old form; new kinds get new lines.
+//! A changed line means that existing rows become unreadable, or are looked up in another partition. A line may
+//! therefore change only together with code that reads the old form. New kinds get new lines.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -9,9 +9,9 @@ use std::fmt::Debug;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use trellis_cluster::item_keys::{item_key, placement_of};
+use trellis_cluster::replica::counters::UsageCounters;
 use trellis_cluster::replica::items::sums::Sums;
 use trellis_cluster::replica::items::tables::{StoredItem, StoredValue};
-use trellis_cluster::replica::tallies::Tally;
 use trellis_cluster::{SHARDS_FIELD, decode, encode};
 use trellis_env::seeded::NodeRules;
 use trellis_s3api::object::hex;
@@ -202,14 +202,14 @@ fn cell(content: Content<Row>) -> Cell<Row> {
     }
 }
 
-/// Encoded, after a look whether it is read as it was written.
-fn kept<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T) -> Vec<u8> {
+/// Encodes a value, and checks that it decodes to the same value.
+fn round_trip<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T) -> Vec<u8> {
     let bytes = encode(value);
     assert_eq!(decode::<T>(&bytes).as_ref(), Ok(value));
     bytes.to_vec()
 }
 
-/// Where rows are looked for.
+/// The address of each kind of row.
 fn addresses() -> [(&'static str, Address); 11] {
     let annotations = Address::annotations(BUCKET, 1, b"key", VERSION);
     [
@@ -270,7 +270,7 @@ fn versioned(layout: &Layout) -> Vec<(String, Vec<u8>)> {
         ("version", key.version(id)),
         ("attempt-log", key.attempt_log(VERSION)),
     ];
-    let rows = rows.map(|(name, row)| (format!("row {name}"), kept(&cell(Content::Value(row)))));
+    let rows = rows.map(|(name, row)| (format!("row {name}"), round_trip(&cell(Content::Value(row)))));
     let keys = addresses.map(|(name, address)| (format!("key {name} in {partition}"), address.key));
     rows.into_iter().chain(keys).collect()
 }
@@ -299,8 +299,8 @@ fn items(layout: &Layout) -> Vec<(String, Vec<u8>)> {
     let partition = |placement: Placement| placement.partition(layout).0;
     vec![
         ("row item".to_owned(), encode(&stored).to_vec()),
-        ("row item-value".to_owned(), kept(&value)),
-        ("row item-sums".to_owned(), kept(&Sums::of(&stored, 7))),
+        ("row item-value".to_owned(), round_trip(&value)),
+        ("row item-sums".to_owned(), round_trip(&Sums::of(&stored, 7))),
         (format!("key item in {}", partition(placement_of(&key))), key),
         (format!("key item-gate in {}", partition(gate.placement)), gate.key),
     ]
@@ -359,9 +359,9 @@ fn shards() -> Vec<(String, Vec<u8>)> {
             state: BucketState::Active,
         }),
         document: None,
-        fields: BTreeMap::from([(SHARDS_FIELD, kept(&shard_map()).as_slice().into())]),
+        fields: BTreeMap::from([(SHARDS_FIELD, round_trip(&shard_map()).as_slice().into())]),
     };
-    let row = |row| kept(&cell(Content::Value(row)));
+    let row = |row| round_trip(&cell(Content::Value(row)));
     vec![
         ("row fence".to_owned(), row(Row::Fence(fence))),
         ("row bucket-sharded".to_owned(), row(Row::Extended(bucket))),
@@ -370,7 +370,7 @@ fn shards() -> Vec<(String, Vec<u8>)> {
 }
 
 #[test]
-fn what_was_written_is_written_so_for_ever() {
+fn stored_encodings_and_keys_never_change() {
     let member = |node: u8| Member::storage([node; 32], [node; 16], format!("zone-{node}"), 1 << 40);
     let layout = initial((1..=4).map(member).collect(), 3, 256).unwrap();
     let reference = BlockReference {
@@ -381,21 +381,21 @@ fn what_was_written_is_written_so_for_ever() {
     };
     let mut now: Vec<(String, Vec<u8>)> = rows()
         .into_iter()
-        .map(|(name, row)| (format!("row {name}"), kept(&cell(Content::Value(row)))))
+        .map(|(name, row)| (format!("row {name}"), round_trip(&cell(Content::Value(row)))))
         .collect();
-    now.push(("row tombstone".to_owned(), kept(&cell(Content::Tombstone))));
-    now.push(("reference".to_owned(), kept(&reference)));
-    now.push(("layout".to_owned(), kept(&layout)));
+    now.push(("row tombstone".to_owned(), round_trip(&cell(Content::Tombstone))));
+    now.push(("reference".to_owned(), round_trip(&reference)));
+    now.push(("layout".to_owned(), round_trip(&layout)));
     now.push(("layout hash".to_owned(), layout.hash().to_vec()));
     let left_out = layout.members[0].role.when(true);
-    now.push(("role of who is left out".to_owned(), kept(&left_out)));
-    let tally = Tally {
+    now.push(("role of who is left out".to_owned(), round_trip(&left_out)));
+    let tally = UsageCounters {
         objects: 300,
         bytes: 5,
         uploads: 1,
         written_by: 9,
     };
-    now.push(("what a bucket holds".to_owned(), kept(&tally)));
+    now.push(("what a bucket holds".to_owned(), round_trip(&tally)));
     for (name, address) in addresses() {
         let partition = address.placement.partition(&layout).0;
         now.push((format!("key {name} in {partition}"), address.key));

@@ -1,13 +1,13 @@
-//! Who looks at a partition's blocks, and for how long that pays.
+//! Disk scans of a partition's blocks: exclusive access, and how long their results stay valid.
 
 use std::time::Duration;
 
-use trellis_cluster::blocks::presence::{DiskScans, Scanned, Turn};
+use trellis_cluster::blocks::presence::{DiskScans, ScanDecision, ScanTotals};
 use trellis_spec::layout::Partition;
 
 const HERE: Partition = Partition(1);
 
-const SEVEN: Scanned = Scanned {
+const SEVEN: ScanTotals = ScanTotals {
     references: 7,
     blocks: 14,
     bytes: 700,
@@ -17,59 +17,59 @@ fn at(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
-fn look(looks: &DiskScans, from: u64, to: u64) {
-    match looks.turn(HERE, at(from)) {
-        Turn::Scan(looking) => looking.done(at(to), SEVEN),
-        other @ (Turn::Seen(_) | Turn::Taken) => panic!("{other:?}"),
+fn scan(scans: &DiskScans, from: u64, to: u64) {
+    match scans.try_scan(HERE, at(from)) {
+        ScanDecision::Scan(guard) => guard.done(at(to), SEVEN),
+        other @ (ScanDecision::Cached(_) | ScanDecision::Busy) => panic!("{other:?}"),
     }
 }
 
 #[test]
-fn a_look_pays_the_longer_the_more_it_took() {
-    let looks = DiskScans::default();
-    look(&looks, 10, 12);
-    let seen = |now| matches!(looks.turn(HERE, at(now)), Turn::Seen(SEVEN));
+fn scan_stays_valid_in_proportion_to_its_duration() {
+    let scans = DiskScans::default();
+    scan(&scans, 10, 12);
+    let seen = |now| matches!(scans.try_scan(HERE, at(now)), ScanDecision::Cached(SEVEN));
     assert!(seen(12) && seen(51) && !seen(52));
-    let age = |partition, now| looks.age(partition, at(now));
+    let age = |partition, now| scans.age(partition, at(now));
     assert_eq!(
         (age(HERE, 50), age(HERE, 9), age(Partition(2), 50)),
         (at(40), at(0), at(0))
     );
-    // One that took no time pays for none.
-    look(&looks, 60, 60);
+    // The result of an instant scan expires immediately.
+    scan(&scans, 60, 60);
     assert!(!seen(60));
 }
 
 #[test]
-fn one_looks_at_a_time_and_one_that_gives_up_leaves_the_turn() {
-    let looks = DiskScans::default();
-    let first = looks.turn(HERE, at(1));
-    assert!(matches!(looks.turn(HERE, at(2)), Turn::Taken));
-    assert!(matches!(looks.turn(Partition(2), at(2)), Turn::Scan(_)));
+fn scan_is_exclusive_until_its_guard_is_dropped() {
+    let scans = DiskScans::default();
+    let first = scans.try_scan(HERE, at(1));
+    assert!(matches!(scans.try_scan(HERE, at(2)), ScanDecision::Busy));
+    assert!(matches!(scans.try_scan(Partition(2), at(2)), ScanDecision::Scan(_)));
     drop(first);
-    assert!(matches!(looks.turn(HERE, at(3)), Turn::Scan(_)));
+    assert!(matches!(scans.try_scan(HERE, at(3)), ScanDecision::Scan(_)));
 }
 
 #[test]
-fn what_is_doubted_meanwhile_is_looked_at_again() {
-    let looks = DiskScans::default();
-    let Turn::Scan(first) = looks.turn(HERE, at(1)) else {
-        panic!("nobody else looks")
+fn invalidated_scan_does_not_store_its_result() {
+    let scans = DiskScans::default();
+    let ScanDecision::Scan(first) = scans.try_scan(HERE, at(1)) else {
+        panic!("no other scan is in progress")
     };
-    looks.doubt(&[HERE]);
-    let second = looks.turn(HERE, at(2));
-    // The first one has no say any more, neither about the second one's turn.
+    scans.invalidate(&[HERE]);
+    let second = scans.try_scan(HERE, at(2));
+    // The invalidated scan neither stores its result nor releases the second scan's guard.
     first.done(at(9), SEVEN);
-    assert!(matches!(looks.turn(HERE, at(9)), Turn::Taken));
+    assert!(matches!(scans.try_scan(HERE, at(9)), ScanDecision::Busy));
     drop(second);
-    assert!(matches!(looks.turn(HERE, at(9)), Turn::Scan(_)));
+    assert!(matches!(scans.try_scan(HERE, at(9)), ScanDecision::Scan(_)));
 }
 
 #[test]
-fn what_is_here_grows_with_the_references() {
+fn estimated_size_scales_with_the_number_of_references() {
     assert_eq!(
         (SEVEN.now(7), SEVEN.now(8), SEVEN.now(0)),
         ((14, 700), (16, 800), (0, 0))
     );
-    assert_eq!(Scanned::default().now(3), (0, 0));
+    assert_eq!(ScanTotals::default().now(3), (0, 0));
 }

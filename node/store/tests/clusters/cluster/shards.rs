@@ -13,43 +13,43 @@ use trellis_spec::row::{Placement, Row, RowKey};
 use trellis_spec::shard::{Fence, KeySpan, ShardId, ShardMap, position, row_range};
 use trellis_storage::{CORRUPT_VALUE, Change};
 
-use super::damaged_versions::is_in;
-use super::{Sites, key};
+use super::corrupt_versions::is_in;
+use super::{Cluster, key};
 
 const BODY: Bytes = Bytes::from_static(b"content");
 const MINUTE: Duration = Duration::from_secs(60);
 
-impl Sites {
+impl Cluster {
     /// Four nodes with the objects `a`, `y` and `z`, which purge tombstones after a minute.
     async fn four(simulation: &Simulation) -> Self {
         let limits = Limits {
             tombstone_age_s: 60,
             ..Limits::default()
         };
-        let sites = Sites::start_with(simulation, 4, 4, 3, limits).await;
-        (0..4).for_each(|at| sites.start_sharding(at));
+        let cluster = Cluster::start_with(simulation, 4, 4, 3, limits).await;
+        (0..4).for_each(|at| cluster.start_sharding(at));
         for name in ["a", "y", "z"] {
-            sites.put(0, name, &BODY).await.unwrap();
+            cluster.put(0, name, &BODY).await.unwrap();
         }
-        sites
+        cluster
     }
 
     fn start_sharding(&self, at: usize) {
-        let site = &self.sites[at];
-        let worker = site.store.clone().balance_shards();
-        site.node.env().spawner.spawn("sharding", Box::pin(worker));
+        let node = &self.nodes[at];
+        let worker = node.store.clone().balance_shards();
+        node.process.env().spawner.spawn("sharding", Box::pin(worker));
     }
 
-    /// Splits the bucket at `m` through a node, and waits until the move is over.
+    /// Splits the bucket at `m` through a node, and waits until the move has finished.
     async fn split(&self, simulation: &Simulation, at: usize) -> ShardMap {
-        let store = &self.sites[at].store;
+        let store = &self.nodes[at].store;
         store.split_shard(&self.bucket, Some(&key("m"))).await.unwrap();
         self.until_split(simulation, at).await
     }
 
     async fn until_split(&self, simulation: &Simulation, at: usize) -> ShardMap {
         for _ in 0..300 {
-            let map = self.sites[at].store.shard_map(&self.bucket).await.unwrap();
+            let map = self.nodes[at].store.shard_map(&self.bucket).await.unwrap();
             if map.moving().is_none() {
                 assert_eq!(map.shards().len(), 2);
                 return map;
@@ -61,12 +61,12 @@ impl Sites {
 
     /// The nodes that store a shard in their newest layout, with the location of its rows.
     fn shard_replicas(&self, shard: ShardId) -> Vec<(usize, PartitionEpoch)> {
-        let replica = |(at, site): (usize, &super::Site)| {
-            let partition = site.coordinator.partition_of(&Placement::Index(shard, 0));
-            let is_replica = site.coordinator.replica.partitions_of_rows().contains(&partition);
-            Some((at, site.coordinator.replica.epoch(partition).filter(|_| is_replica)?))
+        let replica = |(at, node): (usize, &super::Node)| {
+            let partition = node.coordinator.partition_of(&Placement::Index(shard, 0));
+            let is_replica = node.coordinator.replica.partitions_of_rows().contains(&partition);
+            Some((at, node.coordinator.replica.epoch(partition).filter(|_| is_replica)?))
         };
-        self.sites.iter().enumerate().filter_map(replica).collect()
+        self.nodes.iter().enumerate().filter_map(replica).collect()
     }
 
     /// Asserts that all three replicas of a shard have rows or tombstones for exactly these keys.
@@ -76,7 +76,7 @@ impl Sites {
         let replicas = self.shard_replicas(shard);
         assert_eq!(replicas.len(), 3);
         for (at, epoch) in replicas {
-            let cells = self.sites[at].coordinator.replica.cells();
+            let cells = self.nodes[at].coordinator.replica.cells();
             let rows = cells
                 .scan(epoch, &from, Some(&to), 100, usize::MAX)
                 .unwrap()
@@ -92,16 +92,16 @@ impl Sites {
 fn a_replica_that_missed_a_move_is_repaired_and_drops_the_departed_rows() {
     for absent in 1..4 {
         Simulation::run(1, |simulation| async move {
-            let mut sites = Sites::four(&simulation).await;
+            let mut cluster = Cluster::four(&simulation).await;
             simulation.sleep(Duration::from_secs(1)).await;
-            sites.sites[absent].node.crash();
-            let map = sites.split(&simulation, 0).await;
-            sites.put(0, "x", &BODY).await.unwrap();
-            sites.restart(absent, sites.sites[absent].left.rows.clone());
-            sites.start_sharding(absent);
+            cluster.nodes[absent].process.crash();
+            let map = cluster.split(&simulation, 0).await;
+            cluster.put(0, "x", &BODY).await.unwrap();
+            cluster.restart(absent, cluster.nodes[absent].durable.rows.clone());
+            cluster.start_sharding(absent);
             simulation.sleep(MINUTE).await;
-            sites.assert_shard_has(map.shards()[0].id, &["a"]);
-            sites.assert_shard_has(map.shards()[1].id, &["x", "y", "z"]);
+            cluster.assert_shard_has(map.shards()[0].id, &["a"]);
+            cluster.assert_shard_has(map.shards()[1].id, &["x", "y", "z"]);
         });
     }
 }
@@ -109,30 +109,30 @@ fn a_replica_that_missed_a_move_is_repaired_and_drops_the_departed_rows() {
 #[test]
 fn tombstones_are_purged_in_every_shard_after_a_move() {
     Simulation::run(2, |simulation| async move {
-        let sites = Sites::four(&simulation).await;
-        sites.delete(0, "y").await.unwrap();
-        let map = sites.split(&simulation, 1).await;
-        sites.delete(2, "a").await.unwrap();
+        let cluster = Cluster::four(&simulation).await;
+        cluster.delete(0, "y").await.unwrap();
+        let map = cluster.split(&simulation, 1).await;
+        cluster.delete(2, "a").await.unwrap();
         simulation.sleep(3 * MINUTE).await;
-        sites.assert_shard_has(map.shards()[0].id, &[]);
-        sites.assert_shard_has(map.shards()[1].id, &["z"]);
-        assert_eq!(sites.get(3, "y").await, Err(StoreError::NoSuchKey));
+        cluster.assert_shard_has(map.shards()[0].id, &[]);
+        cluster.assert_shard_has(map.shards()[1].id, &["z"]);
+        assert_eq!(cluster.get(3, "y").await, Err(StoreError::NoSuchKey));
     });
 }
 
 #[test]
 fn a_corrupt_fence_is_restored_from_the_map() {
     Simulation::run(3, |simulation| async move {
-        let sites = Sites::four(&simulation).await;
-        let map = sites.split(&simulation, 0).await;
+        let cluster = Cluster::four(&simulation).await;
+        let map = cluster.split(&simulation, 0).await;
         let shard = map.shards()[1].id;
-        let (at, epoch) = sites.shard_replicas(shard)[0];
-        let replica = &sites.sites[at].coordinator.replica;
+        let (at, epoch) = cluster.shard_replicas(shard)[0];
+        let replica = &cluster.nodes[at].coordinator.replica;
         let row = physical(HEADS, epoch, &Fence::key(shard));
         let marker = Change::Put(Bytes::from_static(CORRUPT_VALUE));
         replica.cells().rows.apply(vec![(row, marker)]).unwrap();
         assert!(replica.fence(epoch, shard).is_err());
-        assert_eq!(sites.get(at, "z").await, Ok(BODY));
+        assert_eq!(cluster.get(at, "z").await, Ok(BODY));
         simulation.sleep(MINUTE).await;
         assert_eq!(replica.fence(epoch, shard).unwrap(), Some(map.fence(shard)));
     });
@@ -142,22 +142,22 @@ fn a_corrupt_fence_is_restored_from_the_map() {
 fn the_gate_and_the_fence_of_a_shard_are_restored_without_a_cached_map() {
     for (nodes, replicas) in [(2, 1), (4, 3)] {
         Simulation::run(5, |simulation| async move {
-            let mut sites = Sites::start_with(&simulation, nodes, nodes.into(), replicas, Limits::default()).await;
-            (0..usize::from(nodes)).for_each(|at| sites.start_sharding(at));
-            sites.enable_versioning().await;
-            sites.put(0, "z", &BODY).await.unwrap();
-            let shard = sites.split(&simulation, 0).await.shards()[1].id;
+            let mut cluster = Cluster::start_with(&simulation, nodes, nodes.into(), replicas, Limits::default()).await;
+            (0..usize::from(nodes)).for_each(|at| cluster.start_sharding(at));
+            cluster.enable_versioning().await;
+            cluster.put(0, "z", &BODY).await.unwrap();
+            let shard = cluster.split(&simulation, 0).await.shards()[1].id;
             simulation.sleep(MINUTE).await;
-            let (at, _) = sites.shard_replicas(shard)[0];
-            sites.restart(at, sites.sites[at].left.rows.clone());
+            let (at, _) = cluster.shard_replicas(shard)[0];
+            cluster.restart(at, cluster.nodes[at].durable.rows.clone());
             let is_derived = |row: &[u8]| is_in(row, HEADS, b'f') || is_in(row, HEADS, b'g');
             assert_eq!(
-                sites.corrupt_at(at, |row| is_derived(row) && row.ends_with(&shard.0)),
+                cluster.corrupt_at(at, |row| is_derived(row) && row.ends_with(&shard.0)),
                 2
             );
             simulation.sleep(MINUTE).await;
-            assert_eq!(sites.corrupt_rows(at), [""; 0]);
-            assert_eq!(sites.get(at, "z").await, Ok(BODY));
+            assert_eq!(cluster.corrupt_rows(at), [""; 0]);
+            assert_eq!(cluster.get(at, "z").await, Ok(BODY));
         });
     }
 }
@@ -165,15 +165,15 @@ fn the_gate_and_the_fence_of_a_shard_are_restored_without_a_cached_map() {
 #[test]
 fn a_move_and_a_layout_change_finish_together() {
     Simulation::run(4, |simulation| async move {
-        let sites = Sites::four(&simulation).await;
-        let store = &sites.sites[0].store;
-        store.split_shard(&sites.bucket, Some(&key("m"))).await.unwrap();
-        sites.change(0, &[2, 3, 4]).await;
-        sites.put(1, "x", &BODY).await.unwrap();
-        sites.until_moved(&simulation, 0).await;
-        let map = sites.until_split(&simulation, 1).await;
+        let cluster = Cluster::four(&simulation).await;
+        let store = &cluster.nodes[0].store;
+        store.split_shard(&cluster.bucket, Some(&key("m"))).await.unwrap();
+        cluster.change(0, &[2, 3, 4]).await;
+        cluster.put(1, "x", &BODY).await.unwrap();
+        cluster.until_moved(&simulation, 0).await;
+        let map = cluster.until_split(&simulation, 1).await;
         simulation.sleep(MINUTE).await;
-        sites.assert_shard_has(map.shards()[0].id, &["a"]);
-        sites.assert_shard_has(map.shards()[1].id, &["x", "y", "z"]);
+        cluster.assert_shard_has(map.shards()[0].id, &["a"]);
+        cluster.assert_shard_has(map.shards()[1].id, &["x", "y", "z"]);
     });
 }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use trellis_link::{PeerId, SINCE_RECALL};
 
-use super::{A_WHILE, Left, Simulation, Sites, site};
+use super::{Cluster, DurableState, SETTLE_TIME, Simulation, start_node};
 
 const OLD: Bytes = Bytes::from_static(b"old");
 const NEW: Bytes = Bytes::from_static(b"new");
@@ -16,37 +16,38 @@ const ABSENT: usize = 2;
 /// More starts than the snapshot is missing commits.
 const RESTARTS: usize = 20;
 
-impl Sites {
-    /// Three nodes, of which only `WITNESS` has the last write. It is offline, and `RESTORED` has started from a snapshot.
+impl Cluster {
+    /// Three nodes, of which only `WITNESS` has the last write. It is offline, and `RESTORED` has started from a
+    /// snapshot.
     async fn with_restored_node(simulation: &Simulation) -> Self {
-        let mut sites = Sites::three(simulation).await;
-        sites.put(RESTORED, "object", &OLD).await.unwrap();
-        simulation.sleep(A_WHILE).await;
-        sites.sites[ABSENT].node.crash();
-        let left = &sites.sites[RESTORED].left;
-        let snapshot = Left {
-            peer_logs: Arc::new(Mutex::new(left.peer_logs.lock().unwrap().clone())),
-            rows: left.rows.copy(),
-            blocks: left.blocks.clone(),
+        let mut cluster = Cluster::three(simulation).await;
+        cluster.put(RESTORED, "object", &OLD).await.unwrap();
+        simulation.sleep(SETTLE_TIME).await;
+        cluster.nodes[ABSENT].process.crash();
+        let durable = &cluster.nodes[RESTORED].durable;
+        let snapshot = DurableState {
+            peer_logs: Arc::new(Mutex::new(durable.peer_logs.lock().unwrap().clone())),
+            rows: durable.rows.copy(),
+            blocks: durable.blocks.clone(),
         };
         // An earlier release mistakes the commit of the next start for the first of these.
         for _ in 0..3 {
-            sites.put(RESTORED, "object", &NEW).await.unwrap();
+            cluster.put(RESTORED, "object", &NEW).await.unwrap();
         }
-        simulation.sleep(A_WHILE).await;
-        sites.sites[WITNESS].node.crash();
-        let old = &sites.sites[RESTORED];
-        sites.sites[RESTORED] = site(&sites.world, old.node.restart(), &old.member, snapshot);
-        sites
+        simulation.sleep(SETTLE_TIME).await;
+        cluster.nodes[WITNESS].process.crash();
+        let old = &cluster.nodes[RESTORED];
+        cluster.nodes[RESTORED] = start_node(&cluster.world, old.process.restart(), &old.member, snapshot);
+        cluster
     }
 
     async fn reboot(&mut self, simulation: &Simulation, at: usize) {
-        self.restart(at, self.sites[at].left.rows.clone());
-        simulation.sleep(A_WHILE).await;
+        self.restart(at, self.nodes[at].durable.rows.clone());
+        simulation.sleep(SETTLE_TIME).await;
     }
 
     fn is_older_copy(&self, at: usize) -> bool {
-        let why = self.sites[at].standing.refused();
+        let why = self.nodes[at].standing.refused();
         why.is_some_and(|why| why.contains("older copy"))
     }
 }
@@ -55,19 +56,19 @@ impl Sites {
 fn rejection_is_permanent_also_if_the_witness_runs_an_earlier_release() {
     for version in [SINCE_RECALL - 1, SINCE_RECALL] {
         Simulation::run(1, move |simulation| async move {
-            let mut sites = Sites::with_restored_node(&simulation).await;
-            let witness = PeerId(sites.sites[WITNESS].member.key);
-            sites.world.network.set_version(witness, version);
-            sites.reboot(&simulation, WITNESS).await;
-            assert!(sites.is_older_copy(RESTORED));
+            let mut cluster = Cluster::with_restored_node(&simulation).await;
+            let witness = PeerId(cluster.nodes[WITNESS].member.key);
+            cluster.world.network.set_version(witness, version);
+            cluster.reboot(&simulation, WITNESS).await;
+            assert!(cluster.is_older_copy(RESTORED));
 
-            sites.sites[WITNESS].node.crash();
-            sites.reboot(&simulation, ABSENT).await;
+            cluster.nodes[WITNESS].process.crash();
+            cluster.reboot(&simulation, ABSENT).await;
             for _ in 0..RESTARTS {
-                sites.reboot(&simulation, RESTORED).await;
-                assert!(sites.is_older_copy(RESTORED));
+                cluster.reboot(&simulation, RESTORED).await;
+                assert!(cluster.is_older_copy(RESTORED));
             }
-            assert!(sites.get(ABSENT, "object").await.is_err());
+            assert!(cluster.get(ABSENT, "object").await.is_err());
         });
     }
 }
@@ -75,20 +76,20 @@ fn rejection_is_permanent_also_if_the_witness_runs_an_earlier_release() {
 #[test]
 fn stale_node_stops_when_the_witness_returns_despite_its_writes_and_restarts() {
     Simulation::run(2, |simulation| async move {
-        let mut sites = Sites::with_restored_node(&simulation).await;
-        sites.reboot(&simulation, ABSENT).await;
+        let mut cluster = Cluster::with_restored_node(&simulation).await;
+        cluster.reboot(&simulation, ABSENT).await;
         // This is the documented exception.
-        assert_eq!(sites.get(ABSENT, "object").await, Ok(OLD));
+        assert_eq!(cluster.get(ABSENT, "object").await, Ok(OLD));
         for _ in 0..RESTARTS {
-            sites.put(RESTORED, "other", &NEW).await.unwrap();
-            sites.reboot(&simulation, RESTORED).await;
+            cluster.put(RESTORED, "other", &NEW).await.unwrap();
+            cluster.reboot(&simulation, RESTORED).await;
         }
 
-        sites.reboot(&simulation, WITNESS).await;
-        assert!(sites.is_older_copy(RESTORED));
-        assert!(sites.get(RESTORED, "object").await.is_err());
+        cluster.reboot(&simulation, WITNESS).await;
+        assert!(cluster.is_older_copy(RESTORED));
+        assert!(cluster.get(RESTORED, "object").await.is_err());
         for key in ["object", "other"] {
-            assert_eq!(sites.get(ABSENT, key).await, Ok(NEW));
+            assert_eq!(cluster.get(ABSENT, key).await, Ok(NEW));
         }
     });
 }
@@ -96,21 +97,21 @@ fn stale_node_stops_when_the_witness_returns_despite_its_writes_and_restarts() {
 #[test]
 fn current_node_is_accepted_after_crashes_and_the_loss_of_its_history() {
     Simulation::run(3, |simulation| async move {
-        let mut sites = Sites::three(&simulation).await;
-        simulation.sleep(A_WHILE).await;
-        sites.sites[ABSENT].node.crash();
+        let mut cluster = Cluster::three(&simulation).await;
+        simulation.sleep(SETTLE_TIME).await;
+        cluster.nodes[ABSENT].process.crash();
         for round in 0..RESTARTS {
-            sites.put(RESTORED, "object", &NEW).await.unwrap();
+            cluster.put(RESTORED, "object", &NEW).await.unwrap();
             if round % 2 == 0 {
-                simulation.sleep(A_WHILE).await;
+                simulation.sleep(SETTLE_TIME).await;
             }
             if round == RESTARTS / 2 {
-                sites.sites[RESTORED].left.peer_logs = Arc::default();
+                cluster.nodes[RESTORED].durable.peer_logs = Arc::default();
             }
-            sites.reboot(&simulation, RESTORED).await;
+            cluster.reboot(&simulation, RESTORED).await;
         }
-        sites.reboot(&simulation, ABSENT).await;
-        sites.sites[WITNESS].node.crash();
-        assert_eq!(sites.get(ABSENT, "object").await, Ok(NEW));
+        cluster.reboot(&simulation, ABSENT).await;
+        cluster.nodes[WITNESS].process.crash();
+        assert_eq!(cluster.get(ABSENT, "object").await, Ok(NEW));
     });
 }

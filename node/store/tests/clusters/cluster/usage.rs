@@ -1,4 +1,5 @@
-//! What buckets hold is what was acknowledged, no matter which node is asked and what a replica missed.
+//! Bucket usage reflects all acknowledged writes, regardless of the queried node and of writes that a replica has
+//! missed.
 
 use std::time::Duration;
 
@@ -8,12 +9,12 @@ use trellis_env::simulation::Simulation;
 use trellis_s3api::store::{NewUpload, ObjectStore};
 use trellis_storage::{Change, Flush, MemoryRows, Rows};
 
-use super::{Sites, key, origin};
+use super::{Cluster, key, origin};
 
-/// Longer than a node takes to read a few rows after its start.
-const A_WHILE: Duration = Duration::from_secs(5);
+/// Longer than a node needs to read a few rows after its start.
+const SETTLE_TIME: Duration = Duration::from_secs(5);
 
-fn holds(objects: u64, bytes: u64, uploads: u64) -> Option<Usage> {
+fn exact(objects: u64, bytes: u64, uploads: u64) -> Option<Usage> {
     Some(Usage {
         objects,
         bytes,
@@ -22,9 +23,9 @@ fn holds(objects: u64, bytes: u64, uploads: u64) -> Option<Usage> {
     })
 }
 
-impl Sites {
+impl Cluster {
     async fn usage(&self, at: usize) -> Option<Usage> {
-        let usage = self.sites[at].store.usage(std::slice::from_ref(&self.bucket)).await;
+        let usage = self.nodes[at].store.usage(std::slice::from_ref(&self.bucket)).await;
         usage.get(&self.bucket.id).copied()
     }
 }
@@ -33,75 +34,75 @@ impl Sites {
 fn usage_is_exact_after_each_write_and_after_crashes() {
     for seed in 0..4 {
         Simulation::run(seed, |simulation| async move {
-            let mut three = Sites::three(&simulation).await;
-            assert_eq!(three.usage(0).await, holds(0, 0, 0));
+            let mut three = Cluster::three(&simulation).await;
+            assert_eq!(three.usage(0).await, exact(0, 0, 0));
             let body = |bytes: usize| Bytes::from(vec![7; bytes]);
             three.put(0, "one", &body(5)).await.unwrap();
-            assert_eq!(three.usage(1).await, holds(1, 5, 0));
+            assert_eq!(three.usage(1).await, exact(1, 5, 0));
             three.put(1, "two", &body(100_000)).await.unwrap();
-            assert_eq!(three.usage(2).await, holds(2, 100_005, 0));
+            assert_eq!(three.usage(2).await, exact(2, 100_005, 0));
             three.put(2, "one", &body(7)).await.unwrap();
-            assert_eq!(three.usage(0).await, holds(2, 100_007, 0));
+            assert_eq!(three.usage(0).await, exact(2, 100_007, 0));
             three.delete(0, "two").await.unwrap();
             three.delete(0, "two").await.unwrap();
             three.delete(0, "never there").await.unwrap();
-            assert_eq!(three.usage(1).await, holds(1, 7, 0));
-            let store = three.sites[0].store.clone();
+            assert_eq!(three.usage(1).await, exact(1, 7, 0));
+            let store = three.nodes[0].store.clone();
             let (origin, name) = (origin(), key("parts"));
             let upload = store.create_upload(&origin, &three.bucket, &name, NewUpload::default());
             let upload = upload.await.unwrap();
-            assert_eq!(three.usage(1).await, holds(1, 7, 1));
+            assert_eq!(three.usage(1).await, exact(1, 7, 1));
 
-            // One is away, and misses this.
-            three.sites[2].node.crash();
+            // One replica is offline and misses these writes.
+            three.nodes[2].process.crash();
             let aborted = store.abort_upload(&origin, &three.bucket, &name, &upload);
             aborted.await.unwrap();
             three.put(0, "three", &body(3)).await.unwrap();
-            assert_eq!(three.usage(0).await, holds(2, 10, 0));
+            assert_eq!(three.usage(0).await, exact(2, 10, 0));
             for at in [2, 0, 1] {
-                let rows = three.sites[at].left.rows.clone();
+                let rows = three.nodes[at].durable.rows.clone();
                 three.restart(at, rows);
-                simulation.sleep(A_WHILE).await;
-                assert_eq!(three.usage(at).await, holds(2, 10, 0), "{at} is back");
+                simulation.sleep(SETTLE_TIME).await;
+                assert_eq!(three.usage(at).await, exact(2, 10, 0), "{at} is back");
             }
         });
     }
 }
 
 #[test]
-fn what_an_older_program_changed_is_counted_after_the_next_start() {
+fn changes_by_an_older_version_are_counted_after_the_next_start() {
     Simulation::run(1, |simulation| async move {
-        let mut one = Sites::start(&simulation, 1, 1).await;
+        let mut one = Cluster::start(&simulation, 1, 1).await;
         for number in 0..250 {
             one.put(0, &format!("object {number}"), &Bytes::from_static(b"body"))
                 .await
                 .unwrap();
         }
-        simulation.sleep(A_WHILE).await;
-        let rows = one.sites[0].left.rows.clone();
-        one.sites[0].node.crash();
-        // It starts, changes a row, and knows nothing of numbers.
-        let env = one.sites[0].node.restart().env();
+        simulation.sleep(SETTLE_TIME).await;
+        let rows = one.nodes[0].durable.rows.clone();
+        one.nodes[0].process.crash();
+        // An older version starts and changes a row without updating the usage counters.
+        let env = one.nodes[0].process.restart().env();
         let (older, _) = MemoryRows::open(&rows, env, Flush::ByHand).unwrap();
         let mut heads = older.scan(b"h", b"i", usize::MAX).unwrap().value.into_iter();
         let (object, _) = heads.find(|(key, _)| key.ends_with(b"object 7")).unwrap();
         older.apply(vec![(object, Change::Remove)]).unwrap();
         older.close().unwrap();
         one.restart(0, rows);
-        simulation.sleep(A_WHILE).await;
-        assert_eq!(one.usage(0).await, holds(249, 996, 0));
+        simulation.sleep(SETTLE_TIME).await;
+        assert_eq!(one.usage(0).await, exact(249, 996, 0));
         one.put(0, "object 3", &Bytes::from_static(b"longer body"))
             .await
             .unwrap();
-        assert_eq!(one.usage(0).await, holds(249, 1_003, 0));
+        assert_eq!(one.usage(0).await, exact(249, 1_003, 0));
     });
 }
 
 #[test]
-fn usage_stays_right_while_the_bucket_moves_to_other_nodes() {
+fn usage_stays_correct_while_the_bucket_moves_to_other_nodes() {
     for seed in 0..3 {
         Simulation::run(seed, |simulation| async move {
-            let four = Sites::start(&simulation, 4, 3).await;
+            let four = Cluster::start(&simulation, 4, 3).await;
             for number in 0..150 {
                 four.put(0, &format!("object {number}"), &Bytes::from_static(b"body"))
                     .await
@@ -109,7 +110,7 @@ fn usage_stays_right_while_the_bucket_moves_to_other_nodes() {
             }
             for owners in [[2, 3, 4], [1, 2, 3]] {
                 four.change(0, &owners).await;
-                let look = async {
+                let check = async {
                     loop {
                         for at in 0..4 {
                             let seen = four.usage(at).await.filter(|usage| usage.is_exact);
@@ -122,11 +123,11 @@ fn usage_stays_right_while_the_bucket_moves_to_other_nodes() {
                     }
                 };
                 tokio::select! {
-                    () = look => {}
+                    () = check => {}
                     () = four.until_moved(&simulation, 0) => {}
                 }
-                simulation.sleep(A_WHILE).await;
-                assert_eq!(four.usage(3).await, holds(150, 600, 0));
+                simulation.sleep(SETTLE_TIME).await;
+                assert_eq!(four.usage(3).await, exact(150, 600, 0));
             }
         });
     }

@@ -1,15 +1,15 @@
-//! Annotations take room while their object is there, and no longer.
+//! Annotations use space and quota only while their object exists.
 
 use trellis_env::simulation::Simulation;
 use trellis_s3api::body::Body;
-use trellis_s3api::error::{Exceeded, StoreError};
+use trellis_s3api::error::{ExceededQuota, StoreError};
 use trellis_s3api::object::Metadata;
 use trellis_s3api::object::condition::WriteCondition;
 use trellis_s3api::settings::quota::Quota;
 use trellis_s3api::store::annotations::{AnnotationDirective, AnnotationName, PutAnnotation};
 use trellis_s3api::store::{CopyObject, ObjectStore};
 
-use super::collection::{Cluster, LONG, bytes, names};
+use super::collection::{Cluster, LONG, block_hashes, bytes};
 use crate::fixtures::key;
 
 impl Cluster {
@@ -37,15 +37,15 @@ impl Cluster {
         copied.await.map(drop)
     }
 
-    /// Bytes that the bucket holds.
-    async fn held(&self) -> u64 {
+    /// The bucket's usage in bytes.
+    async fn usage_bytes(&self) -> u64 {
         let usage = self.stores[2].usage(std::slice::from_ref(&self.bucket)).await;
         usage[&self.bucket.id].bytes
     }
 }
 
 #[test]
-fn the_space_of_annotations_comes_back() {
+fn space_of_replaced_or_orphaned_annotations_is_reclaimed() {
     Simulation::run(1, |simulation| async move {
         let cluster = Cluster::start(simulation).await;
         let (old, new, copied) = (bytes(1, 2), bytes(2, 2), bytes(3, 1));
@@ -60,18 +60,18 @@ fn the_space_of_annotations_comes_back() {
         cluster.delete("b").await.unwrap();
         cluster.sleep(LONG).await;
         let kept = [&new[..], &copied].concat();
-        assert_eq!(cluster.stored(&[0, 1, 2]), names(&kept));
-        assert_eq!(cluster.held().await, 2 + 4 + kept.len() as u64);
+        assert_eq!(cluster.stored(&[0, 1, 2]), block_hashes(&kept));
+        assert_eq!(cluster.usage_bytes().await, 2 + 4 + kept.len() as u64);
         cluster.put("a", b"y").await.unwrap();
         cluster.delete("copy").await.unwrap();
         cluster.sleep(LONG).await;
         assert!(cluster.stored(&[0, 1, 2]).is_empty());
-        assert_eq!(cluster.held().await, 1);
+        assert_eq!(cluster.usage_bytes().await, 1);
     });
 }
 
 #[test]
-fn annotations_count_for_the_quota() {
+fn annotations_count_against_the_quota() {
     Simulation::run(2, |simulation| async move {
         let cluster = Cluster::start(simulation).await;
         cluster.put("a", b"x").await.unwrap();
@@ -80,12 +80,12 @@ fn annotations_count_for_the_quota() {
             bytes: Some(101),
         };
         cluster.stores[0].set_quota(&cluster.bucket, &quota).await.unwrap();
-        let full = Err(StoreError::QuotaExceeded(Exceeded::Bytes(101)));
+        let full = Err(StoreError::QuotaExceeded(ExceededQuota::Bytes(101)));
         assert_eq!(cluster.annotate("a", "text", &[7; 100]).await, Ok(()));
         assert_eq!(
             cluster.annotate("a", "text", &[8; 100]).await,
             Ok(()),
-            "it gets no fuller"
+            "a replacement of equal size must fit"
         );
         assert_eq!(cluster.annotate("a", "more", b"x").await, full);
     });

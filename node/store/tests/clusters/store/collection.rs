@@ -1,4 +1,4 @@
-//! The space of what is dead comes back, and nothing else goes.
+//! Garbage collection reclaims all unreferenced blocks, and nothing else. Also defines the [`Cluster`] fixture.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -25,7 +25,7 @@ use super::start;
 use crate::fixtures::{get, key, member, origin};
 
 const BLOCK_BYTES: usize = 64 << 10;
-/// Longer than uploads are valid, clocks may differ, a grace lasts, and some rounds take.
+/// Longer than the upload timeout, the clock skew, the grace period and several collector rounds together.
 pub(super) const LONG: Duration = Duration::from_secs(120);
 
 pub(crate) fn limits() -> Limits {
@@ -44,7 +44,7 @@ pub(crate) fn limits() -> Limits {
     }
 }
 
-/// Three nodes that crash and come back with what is on their disks.
+/// A simulated cluster with one bucket. Its nodes can crash and restart from their disks.
 pub(super) struct Cluster {
     pub(super) simulation: Simulation,
     pub(super) network: SimulatedNetwork,
@@ -127,7 +127,7 @@ impl Cluster {
         get(&self.stores[1], &self.bucket, name).await
     }
 
-    pub(crate) async fn begin(&self, name: &str) -> UploadId {
+    pub(crate) async fn start_upload(&self, name: &str) -> UploadId {
         self.stores[0]
             .create_upload(&self.origin, &self.bucket, &key(name), NewUpload::default())
             .await
@@ -182,7 +182,7 @@ impl Cluster {
         read.unwrap().into_live()
     }
 
-    /// Which blocks are on any of these nodes' disks.
+    /// The hashes of the blocks on any of these nodes' disks.
     pub(crate) fn stored(&self, nodes: &[usize]) -> BTreeSet<BlockName> {
         nodes.iter().flat_map(|at| self.blocks[*at].names()).collect()
     }
@@ -209,7 +209,7 @@ fn boot(
     store
 }
 
-/// Bytes of some blocks that are all different, and different for each seed.
+/// A body of `blocks` distinct blocks, which also differ for each seed.
 pub(crate) fn bytes(seed: u8, blocks: usize) -> Vec<u8> {
     let block = |number: usize| {
         let mut block = vec![seed; BLOCK_BYTES];
@@ -219,12 +219,12 @@ pub(crate) fn bytes(seed: u8, blocks: usize) -> Vec<u8> {
     (0..blocks).map(block).collect::<Vec<_>>().concat()
 }
 
-pub(crate) fn names(bytes: &[u8]) -> BTreeSet<BlockName> {
+pub(crate) fn block_hashes(bytes: &[u8]) -> BTreeSet<BlockName> {
     bytes.chunks(BLOCK_BYTES).map(BlockName::of).collect()
 }
 
 #[test]
-fn what_is_overwritten_or_deleted_goes_and_what_is_current_stays() {
+fn only_blocks_of_overwritten_or_deleted_objects_are_collected() {
     Simulation::run(1, |simulation| async move {
         let cluster = Cluster::start(simulation).await;
         let (old, new, gone) = (bytes(1, 3), bytes(2, 3), bytes(3, 2));
@@ -236,10 +236,10 @@ fn what_is_overwritten_or_deleted_goes_and_what_is_current_stays() {
             .unwrap();
         cluster.put("b", &gone).await.unwrap();
         cluster.delete("b").await.unwrap();
-        assert!(cluster.stored(&[0, 1, 2]).is_superset(&names(&gone)));
+        assert!(cluster.stored(&[0, 1, 2]).is_superset(&block_hashes(&gone)));
         cluster.sleep(LONG).await;
-        let mut expected = names(&new);
-        expected.extend(names(&old[..BLOCK_BYTES]));
+        let mut expected = block_hashes(&new);
+        expected.extend(block_hashes(&old[..BLOCK_BYTES]));
         assert_eq!(cluster.stored(&[0, 1, 2]), expected);
         assert_eq!(cluster.get("a").await.unwrap(), new);
         cluster.get("shared").await.unwrap();
@@ -247,20 +247,20 @@ fn what_is_overwritten_or_deleted_goes_and_what_is_current_stays() {
 }
 
 #[test]
-fn nothing_goes_before_its_time() {
+fn blocks_are_not_collected_before_the_deadline_and_grace_period() {
     Simulation::run(2, |simulation| async move {
         let cluster = Cluster::start(simulation).await;
         let old = bytes(1, 1);
         cluster.put("a", &old).await.unwrap();
         cluster.delete("a").await.unwrap();
-        // Valid for ten seconds and one at this size's rate, a second for clocks, five of grace.
+        // The minimum delay: an upload timeout of 10 s plus 1 s for this size, 1 s of clock skew, and 5 s of grace.
         cluster.sleep(Duration::from_secs(14)).await;
-        assert_eq!(cluster.stored(&[0]), names(&old));
+        assert_eq!(cluster.stored(&[0]), block_hashes(&old));
     });
 }
 
 #[test]
-fn a_node_that_was_away_catches_up() {
+fn node_that_missed_a_delete_collects_its_blocks_after_a_restart() {
     Simulation::run(3, |simulation| async move {
         let mut cluster = Cluster::start(simulation).await;
         let (old, new) = (bytes(1, 3), bytes(2, 1));
@@ -270,19 +270,19 @@ fn a_node_that_was_away_catches_up() {
         cluster.nodes[2].crash();
         cluster.delete("a").await.unwrap();
         cluster.sleep(LONG).await;
-        assert_eq!(cluster.stored(&[0, 1]), names(&new));
-        assert!(cluster.stored(&[2]).is_superset(&names(&old)));
+        assert_eq!(cluster.stored(&[0, 1]), block_hashes(&new));
+        assert!(cluster.stored(&[2]).is_superset(&block_hashes(&old)));
         cluster.restart(2);
-        // Its own row still names the object: that is doubted now and then.
+        // The node's stale row still refers to the object, and is only occasionally checked against a quorum.
         cluster.sleep(LONG * 4).await;
-        assert_eq!(cluster.stored(&[2]), names(&new));
+        assert_eq!(cluster.stored(&[2]), block_hashes(&new));
     });
 }
 
 #[test]
-fn what_dies_faster_than_it_is_set_to_go_does_not_pile_up() {
+fn garbage_does_not_accumulate_when_it_outpaces_the_configured_rate() {
     const PER_S: u32 = 20;
-    /// How many seconds' worth of it may lie there: some pass before anything may go.
+    /// The tolerated backlog in seconds of garbage, which includes the delay before any block may be collected.
     const SECONDS: u32 = 100;
     Simulation::run(8, |simulation| async move {
         let cluster = Cluster::start(simulation).await;
@@ -298,7 +298,7 @@ fn what_dies_faster_than_it_is_set_to_go_does_not_pile_up() {
 }
 
 #[test]
-fn a_download_that_lasts_too_long_ends_with_an_error() {
+fn download_fails_if_its_blocks_are_collected_meanwhile() {
     Simulation::run(4, |simulation| async move {
         let cluster = Cluster::start(simulation).await;
         let old = bytes(1, 40);
@@ -312,7 +312,7 @@ fn a_download_that_lasts_too_long_ends_with_an_error() {
         let mut received = first.len();
         let failed = loop {
             match stream.next().await {
-                Some(Ok(piece)) => received += piece.len(),
+                Some(Ok(chunk)) => received += chunk.len(),
                 Some(Err(error)) => break Some(error),
                 None => break None,
             }
@@ -322,10 +322,10 @@ fn a_download_that_lasts_too_long_ends_with_an_error() {
 }
 
 #[test]
-fn a_download_of_parts_goes_on_for_the_grace_after_its_object_was_deleted() {
+fn download_of_a_deleted_multipart_object_continues_during_the_grace_period() {
     Simulation::run(5, |simulation| async move {
         let cluster = Cluster::start(simulation).await;
-        let upload = cluster.begin("a").await;
+        let upload = cluster.start_upload("a").await;
         let mut parts = Vec::new();
         for number in 1..=20_u8 {
             let part = bytes(number, 1);
@@ -338,23 +338,23 @@ fn a_download_of_parts_goes_on_for_the_grace_after_its_object_was_deleted() {
         let mut stream = reader.read(0..size);
         let mut received = stream.next().await.unwrap().unwrap().len();
         cluster.delete("a").await.unwrap();
-        // Some rounds of the collector, and less than the grace.
+        // Several rounds of the collector, but less than the grace period.
         cluster.sleep(Duration::from_secs(4)).await;
-        while let Some(piece) = stream.next().await {
-            received += piece.unwrap().len();
+        while let Some(chunk) = stream.next().await {
+            received += chunk.unwrap().len();
         }
         assert_eq!(received as u64, size);
     });
 }
 
 #[test]
-fn the_lists_of_blocks_go_with_their_object() {
+fn manifest_pages_are_collected_with_their_object() {
     const MANY: usize = 70;
     Simulation::run(7, |simulation| async move {
         let cluster = Cluster::start(simulation).await;
         cluster.put("whole", &bytes(1, MANY)).await.unwrap();
         cluster.put("stays", &bytes(2, MANY)).await.unwrap();
-        let upload = cluster.begin("in parts").await;
+        let upload = cluster.start_upload("in parts").await;
         let part = cluster.part("in parts", &upload, 1, &bytes(3, MANY)).await;
         cluster.complete("in parts", &upload, &[part]).await;
         let of_parts = cluster.page("in parts").await;
@@ -368,7 +368,7 @@ fn the_lists_of_blocks_go_with_their_object() {
             panic!("no part");
         };
         let Body::Paged(of_part) = part.body else {
-            panic!("a short part");
+            panic!("the part has no manifest");
         };
         let pages = [
             cluster.page("whole").await,
@@ -393,7 +393,7 @@ fn the_lists_of_blocks_go_with_their_object() {
 }
 
 #[test]
-fn content_that_comes_again_while_it_is_collected_stays() {
+fn block_that_is_uploaded_again_during_collection_is_kept() {
     for seed in 0..8 {
         Simulation::run(seed, |simulation| async move {
             let cluster = Cluster::start(simulation.clone()).await;
@@ -415,19 +415,19 @@ fn content_that_comes_again_while_it_is_collected_stays() {
 }
 
 #[test]
-fn parts_live_and_die_with_their_upload() {
+fn parts_are_kept_until_their_upload_is_aborted_or_their_object_is_replaced() {
     Simulation::run(6, |simulation| async move {
         let cluster = Cluster::start(simulation).await;
-        let (one, two, three) = (bytes(1, 80), bytes(2, 2), bytes(3, 2));
-        let upload = cluster.begin("a").await;
+        let (one, two, three_nodes) = (bytes(1, 80), bytes(2, 2), bytes(3, 2));
+        let upload = cluster.start_upload("a").await;
         let parts = [
             cluster.part("a", &upload, 1, &one).await,
             cluster.part("a", &upload, 2, &two).await,
         ];
-        let aborted = cluster.begin("a").await;
-        cluster.part("a", &aborted, 1, &three).await;
+        let aborted = cluster.start_upload("a").await;
+        cluster.part("a", &aborted, 1, &three_nodes).await;
         cluster.sleep(LONG).await;
-        assert_eq!(cluster.stored(&[0]).len(), 84, "uploads that nobody ended");
+        assert_eq!(cluster.stored(&[0]).len(), 84, "open uploads keep their parts");
         cluster.complete("a", &upload, &parts).await;
         let (origin, bucket) = (&cluster.origin, &cluster.bucket);
         let abort = cluster.stores[0]
@@ -436,7 +436,7 @@ fn parts_live_and_die_with_their_upload() {
         abort.unwrap();
         cluster.sleep(LONG).await;
         let whole = [one, two].concat();
-        assert_eq!(cluster.stored(&[0, 1, 2]), names(&whole));
+        assert_eq!(cluster.stored(&[0, 1, 2]), block_hashes(&whole));
         assert_eq!(cluster.get("a").await.unwrap(), whole);
         cluster.put("a", b"small").await.unwrap();
         cluster.sleep(LONG).await;
@@ -445,7 +445,7 @@ fn parts_live_and_die_with_their_upload() {
 }
 
 #[test]
-fn a_crash_anywhere_in_the_middle_loses_nothing_and_forgets_nothing() {
+fn crash_during_collection_neither_loses_nor_leaks_blocks() {
     for seed in 0..24 {
         Simulation::run(seed, |simulation| async move {
             let mut cluster = Cluster::start(simulation.clone()).await;
@@ -460,7 +460,7 @@ fn a_crash_anywhere_in_the_middle_loses_nothing_and_forgets_nothing() {
                 cluster.restart(2);
             }
             cluster.sleep(LONG * 4).await;
-            assert_eq!(cluster.stored(&[0, 1, 2]), names(&new), "seed {seed}");
+            assert_eq!(cluster.stored(&[0, 1, 2]), block_hashes(&new), "seed {seed}");
             assert_eq!(cluster.get("a").await.unwrap(), new, "seed {seed}");
             assert_eq!(cluster.get("b").await.unwrap(), new, "seed {seed}");
         });

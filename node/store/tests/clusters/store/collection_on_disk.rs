@@ -1,4 +1,4 @@
-//! Collection on real files, by one node whose process is killed in the middle.
+//! Garbage collection on real files, on a single node that is killed partway through.
 
 use std::fs;
 use std::path::Path;
@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tempfile::TempDir;
-use trellis_cluster::{Collected, Collector, Coordinator, Limits, Replica};
+use trellis_cluster::{CollectionCounts, Collector, Coordinator, Limits, Replica};
 use trellis_env::{Boxed, Clock, Env};
 use trellis_link::{Lane, LinkError, Message, Network, PeerId};
 use trellis_s3api::body::Body;
@@ -24,7 +24,7 @@ use crate::fixtures::{key, member, origin};
 const BLOCK_BYTES: usize = 64 << 10;
 const HOUR_US: u64 = 3_600_000_000;
 
-/// The machine's clock, put forward by as much as the test says.
+/// The system clock, advanced by an offset that the test controls.
 struct ShiftedClock {
     inner: Arc<dyn Clock>,
     ahead_us: Arc<AtomicU64>,
@@ -44,10 +44,10 @@ impl Clock for ShiftedClock {
     }
 }
 
-/// Nobody else is there.
-struct Alone;
+/// A network without peers.
+struct NoPeers;
 
-impl Network for Alone {
+impl Network for NoPeers {
     fn call(&self, _: PeerId, _: Lane, _: Message) -> Boxed<'static, Result<Message, LinkError>> {
         Box::pin(std::future::ready(Err(LinkError::NotConnected)))
     }
@@ -57,25 +57,25 @@ impl Network for Alone {
     }
 }
 
-/// One process's life on a data folder.
-pub(super) struct Life {
+/// One run of a node on a data directory.
+pub(super) struct NodeRun {
     pub(super) store: ClusterStore,
     collector: Collector,
 }
 
-fn begin(folder: &Path, ahead_us: &Arc<AtomicU64>) -> Life {
-    begin_with(folder, ahead_us, BLOCK_BYTES)
+fn start_node(dir: &Path, ahead_us: &Arc<AtomicU64>) -> NodeRun {
+    start_node_with(dir, ahead_us, BLOCK_BYTES)
 }
 
-/// Opens what is in the folder; the life before must be over.
-pub(super) fn begin_with(folder: &Path, ahead_us: &Arc<AtomicU64>, block_bytes: usize) -> Life {
+/// Starts a node on the directory. The previous run must have been dropped.
+pub(super) fn record_first_layout(dir: &Path, ahead_us: &Arc<AtomicU64>, block_bytes: usize) -> NodeRun {
     let real = Env::real();
     let clock = Arc::new(ShiftedClock {
         inner: real.clock.clone(),
         ahead_us: ahead_us.clone(),
     });
     let env = Env { clock, ..real };
-    let data = DataFolder::open(folder).unwrap();
+    let data = DataFolder::open(dir).unwrap();
     let (rows, _) = DiskRows::open(&data, RowsConfig::default(), env.random.clone()).unwrap();
     let blocks = Arc::new(BlockFiles::open(&data, &BlockSetup::default(), env.random.as_ref()).unwrap());
     let member = member(1);
@@ -90,65 +90,65 @@ pub(super) fn begin_with(folder: &Path, ahead_us: &Arc<AtomicU64>, block_bytes: 
         ..Limits::default()
     };
     let replica = Arc::new(Replica::new(env.clone(), peer, Arc::new(rows), blocks, limits.clone()).unwrap());
-    let coordinator = Arc::new(Coordinator::new(env, limits, replica, Arc::new(Alone)));
-    Life {
+    let coordinator = Arc::new(Coordinator::new(env, limits, replica, Arc::new(NoPeers)));
+    NodeRun {
         store: ClusterStore::new(coordinator.clone(), SecretWrapping::new(&[7; 32])),
         collector: Collector::new(coordinator),
     }
 }
 
-/// Files of blocks under a folder.
-fn files(folder: &Path) -> usize {
-    let entries = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+/// The number of block files below a directory.
+fn files(dir: &Path) -> usize {
+    let entries = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
     let entries = entries.filter(|path| !path.ends_with("block-folder.json"));
     entries.map(|path| if path.is_dir() { files(&path) } else { 1 }).sum()
 }
 
-async fn put(life: &Life, origin: &Origin, bucket: &BucketInfo, name: &str, seed: u8) {
+async fn put(node: &NodeRun, origin: &Origin, bucket: &BucketInfo, name: &str, seed: u8) {
     let body: Vec<u8> = (0..3).flat_map(|block| vec![seed + block; BLOCK_BYTES]).collect();
-    life.store
+    node.store
         .put_object(origin, bucket, &key(name), PutObject::default(), Body::from_bytes(body))
         .await
         .unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_killed_process_goes_on_where_it_was() {
-    let folder = TempDir::new().unwrap();
-    let blocks = folder.path().join("blocks");
+async fn collection_resumes_after_the_process_is_killed() {
+    let dir = TempDir::new().unwrap();
+    let blocks = dir.path().join("blocks");
     let ahead_us = Arc::new(AtomicU64::new(0));
     let origin = origin();
-    let mut life = begin(folder.path(), &ahead_us);
+    let mut node = start_node(dir.path(), &ahead_us);
     let name = BucketName::parse("bucket").unwrap();
-    let bucket = life.store.create_bucket(&origin, &name).await.unwrap();
-    put(&life, &origin, &bucket, "old", 10).await;
-    put(&life, &origin, &bucket, "kept", 12).await;
+    let bucket = node.store.create_bucket(&origin, &name).await.unwrap();
+    put(&node, &origin, &bucket, "old", 10).await;
+    put(&node, &origin, &bucket, "kept", 12).await;
     let condition = WriteCondition::none();
-    life.store
+    node.store
         .delete_object(&origin, &bucket, &key("old"), condition)
         .await
         .unwrap();
     assert_eq!(files(&blocks), 5, "one block is shared");
-    assert_eq!(life.collector.round().await, Collected::default(), "too early");
+    assert_eq!(node.collector.round().await, CollectionCounts::default(), "too early");
 
     ahead_us.fetch_add(HOUR_US, Ordering::Relaxed);
-    let dropped = Collected {
+    let dropped = CollectionCounts {
         references: 3,
-        ..Collected::default()
+        ..CollectionCounts::default()
     };
-    assert_eq!(life.collector.round().await, dropped);
-    assert_eq!(files(&blocks), 5, "the grace");
-    // Nothing is closed: a start after a kill rebuilds what it knows from the log.
-    drop(life);
-    let mut life = begin(folder.path(), &ahead_us);
+    assert_eq!(node.collector.round().await, dropped);
+    assert_eq!(files(&blocks), 5, "blocks stay during the grace period");
+    // There is no clean shutdown, so the next start rebuilds its state from the log.
+    drop(node);
+    let mut node = start_node(dir.path(), &ahead_us);
 
-    // What was dropped and not yet durable is dropped again; its grace begins again.
-    life.collector.round().await;
+    // References whose removal was not yet durable are removed again, which restarts their grace period.
+    node.collector.round().await;
     ahead_us.fetch_add(HOUR_US, Ordering::Relaxed);
-    life.collector.round().await;
+    node.collector.round().await;
     assert_eq!(files(&blocks), 3);
-    let reader = life.store.get_object(&bucket, &key("kept")).await.unwrap();
+    let reader = node.store.get_object(&bucket, &key("kept")).await.unwrap();
     assert_eq!(reader.info().size, 3 * BLOCK_BYTES as u64);
     let mut body = read_whole(reader, None);
-    while let trellis_s3api::body::Piece::Data(_) = body.next().await.unwrap() {}
+    while let trellis_s3api::body::BodyItem::Data(_) = body.next().await.unwrap() {}
 }

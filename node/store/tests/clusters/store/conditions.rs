@@ -1,4 +1,4 @@
-//! What is certain before a body has come.
+//! Preconditions that are rejected before the body is read.
 
 use bytes::Bytes;
 use futures_util::stream;
@@ -13,7 +13,7 @@ use trellis_s3api::store::{ObjectStore, Origin, PutObject};
 use super::collection::Cluster;
 use crate::fixtures::key;
 
-/// Enough that it is looked at the row first.
+/// Large enough for the condition to be checked before the body is read.
 const BODY_BYTES: usize = 4 << 20;
 
 impl Cluster {
@@ -31,14 +31,14 @@ impl Cluster {
     }
 }
 
-/// A body that nobody may ask for.
+/// A body that panics if it is read.
 fn unread() -> Body {
-    let stream = stream::once(async { panic!("the body is read") });
+    let stream = stream::once(async { panic!("the body must not be read") });
     Body::from_stream(Box::pin(stream), BODY_BYTES as u64)
 }
 
 #[test]
-fn a_write_whose_condition_does_not_hold_is_refused_before_its_body_is_read() {
+fn write_with_a_failing_condition_is_rejected_before_its_body_is_read() {
     Simulation::run(1, |simulation| async move {
         let cluster = Cluster::start_with(simulation, Limits::default()).await;
         let (create, body) = (WriteCondition::create(), Bytes::from(vec![7; BODY_BYTES]));
@@ -47,10 +47,10 @@ fn a_write_whose_condition_does_not_hold_is_refused_before_its_body_is_read() {
         assert_eq!(missing, Err(StoreError::NoSuchKey));
         let written = cluster.put_if("first", &create, Body::from_bytes(body.clone())).await;
         for condition in [&create, &other] {
-            let refused = cluster.put_if("second", condition, unread()).await;
-            assert_eq!(refused, Err(StoreError::PreconditionFailed));
+            let rejected = cluster.put_if("second", condition, unread()).await;
+            assert_eq!(rejected, Err(StoreError::PreconditionFailed));
         }
-        // The client did not hear of its success, and asks again.
+        // The client missed the successful response, and retries.
         let again = cluster.put_if("first", &create, Body::from_bytes(body)).await;
         assert!(written.is_ok());
         assert_eq!(again, written);

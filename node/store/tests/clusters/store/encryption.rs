@@ -101,11 +101,16 @@ impl Cluster {
         let seal = Seal::of(&reader.info().metadata).unwrap().unwrap();
         reader.try_unlock(seal.open(&self.stores[1], Some(&customer())).await.unwrap())?;
         let info = reader.info().clone();
-        let pieces: Vec<_> = reader.read(0..info.size).try_collect().await?;
-        Ok((info, pieces.concat()))
+        let chunks: Vec<_> = reader.read(0..info.size).try_collect().await?;
+        Ok((info, chunks.concat()))
     }
 
-    async fn begin_sealed(&self, name: &str, scheme: Scheme, checksum: Option<(Algorithm, ChecksumKind)>) -> UploadId {
+    async fn start_sealed_upload(
+        &self,
+        name: &str,
+        scheme: Scheme,
+        checksum: Option<(Algorithm, ChecksumKind)>,
+    ) -> UploadId {
         let (metadata, _) = self.seal(scheme, customer_method()).await;
         let new = NewUpload { metadata, checksum };
         self.stores[0]
@@ -285,7 +290,7 @@ fn a_chunk_that_fails_authentication_is_read_from_another_replica() {
         let (small, large) = (bytes(100, 1), bytes(150_000, 2));
         cluster.put_with_customer_key("inline", &small).await;
         cluster.put_with_customer_key("blocks", &large).await;
-        let upload = cluster.begin_sealed("parts", Scheme::Gcm, None).await;
+        let upload = cluster.start_sealed_upload("parts", Scheme::Gcm, None).await;
         let parts = [
             cluster.sealed_part("parts", &upload, 1, &large).await,
             cluster.sealed_part("parts", &upload, 2, &small).await,
@@ -342,7 +347,7 @@ fn parts_cannot_be_reordered_dropped_or_replaced_by_an_earlier_upload() {
     Simulation::run(4, |simulation| async move {
         let cluster = Cluster::start(simulation).await;
         for customer_key in [Some(customer()), None] {
-            let upload = cluster.begin_sealed("a", Scheme::Gcm, None).await;
+            let upload = cluster.start_sealed_upload("a", Scheme::Gcm, None).await;
             cluster.sealed_part("a", &upload, 1, &bytes(100, 0)).await;
             let stored = stored_parts(&cluster.stores[0].coordinator, upload_id(&upload).unwrap(), 0, 10).await;
             let earlier = stored.unwrap().0.remove(&1).unwrap().remove(0);
@@ -398,7 +403,7 @@ fn multipart_checksums_need_the_customer_key_in_both_schemes() {
         let content = [bytes(140_000, 1), bytes(10, 2)];
         for scheme in [Scheme::Ctr, Scheme::Gcm] {
             let agreed = Some((Algorithm::Crc32, ChecksumKind::FullObject));
-            let upload = cluster.begin_sealed("a", scheme, agreed).await;
+            let upload = cluster.start_sealed_upload("a", scheme, agreed).await;
             let parts = [
                 cluster.sealed_part("a", &upload, 1, &content[0]).await,
                 cluster.sealed_part("a", &upload, 2, &content[1]).await,

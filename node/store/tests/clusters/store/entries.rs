@@ -1,14 +1,14 @@
-//! What the cluster keeps under names.
+//! Entries: named cluster-wide records.
 
 use trellis_env::simulation::Simulation;
 use trellis_link::simulated::{Faults, SimulatedNetwork};
 
-use super::three;
+use super::three_nodes;
 
 #[test]
-fn an_entry_is_changed_only_by_who_read_it_last() {
+fn entry_is_changed_only_if_it_is_unchanged_since_it_was_read() {
     Simulation::run(1, |simulation| async move {
-        let stores = three(&simulation, &SimulatedNetwork::new(&simulation, Faults::none()));
+        let stores = three_nodes(&simulation, &SimulatedNetwork::new(&simulation, Faults::none()));
         let text = |text: &str| Some(text.as_bytes().into());
         assert!(stores[0].change_entry("token", "a", None, text("1")).await.unwrap());
         assert!(!stores[1].change_entry("token", "a", None, text("2")).await.unwrap());

@@ -19,7 +19,7 @@ use trellis_s3api::tags;
 use trellis_store::common::support::CoordinatorExt;
 use trellis_store::{ClusterStore, SecretWrapping, WebhookProgress};
 
-use super::three;
+use super::three_nodes;
 use crate::fixtures::{key, origin};
 
 const DAY_MS: u64 = 240_000;
@@ -39,7 +39,7 @@ fn report(store: &ClusterStore, worker: Worker) -> WorkerReport {
 fn each_change_to_an_object_has_its_event_type() {
     Simulation::run(1, |simulation| async move {
         let network = SimulatedNetwork::new(&simulation, Faults::none());
-        let stores = three(&simulation, &network);
+        let stores = three_nodes(&simulation, &network);
         let coordinator = &stores[0].coordinator;
         // No sender runs, so the events stay queued.
         let webhook = WebhookConfig::parse("audit=http://127.0.0.1:1/").unwrap();
@@ -128,7 +128,7 @@ fn each_change_to_an_object_has_its_event_type() {
 fn lifecycle_and_upload_expiry_are_listed_from_the_start_and_report_their_runs() {
     Simulation::run(1, |simulation| async move {
         let network = SimulatedNetwork::new(&simulation, Faults::none());
-        let stores = three(&simulation, &network);
+        let stores = three_nodes(&simulation, &network);
         let (store, origin, name) = (&stores[0], origin(), BucketName::parse("bucket").unwrap());
         let bucket = store.create_bucket(&origin, &name).await.unwrap();
         store
@@ -155,7 +155,7 @@ fn lifecycle_and_upload_expiry_are_listed_from_the_start_and_report_their_runs()
 fn webhook_worker_is_working_until_every_queue_is_empty() {
     Simulation::run(1, |simulation| async move {
         let network = SimulatedNetwork::new(&simulation, Faults::none());
-        let stores = three(&simulation, &network);
+        let stores = three_nodes(&simulation, &network);
         let progress = WebhookProgress::new(Arc::clone(&stores[0].coordinator));
         let state = || {
             let report = report(&stores[0], Worker::Webhooks);

@@ -1,4 +1,4 @@
-//! A disk that is full and is emptied takes writes again soon.
+//! Full disks accept writes again soon after their objects are deleted.
 
 use std::time::Duration;
 
@@ -10,14 +10,14 @@ use super::collection::{Cluster, bytes};
 
 const BLOCK_BYTES: usize = 64 << 10;
 const OBJECT_BLOCKS: usize = 2;
-/// Room for two objects.
+/// Space for two objects.
 const DISK_BYTES: u64 = 2 * (OBJECT_BLOCKS * BLOCK_BYTES) as u64;
 const FOREVER: Duration = Duration::from_secs(3600);
 const PAUSE: Duration = Duration::from_secs(5);
-/// What the collector needs, beside the times that must pass.
+/// The time that the collector needs in addition to the mandatory delays.
 const ROUNDS: Duration = Duration::from_secs(30);
 
-/// All times are as they are for those who set nothing.
+/// Small blocks, with the default timeouts.
 fn limits() -> Limits {
     Limits {
         inline_max_bytes: 1 << 10,
@@ -29,30 +29,30 @@ fn limits() -> Limits {
 
 /// How objects are written.
 #[derive(Clone, Copy)]
-enum By {
+enum WriteMethod {
     Put,
     Parts,
 }
 
-async fn write(cluster: &Cluster, by: By, name: &str, body: &[u8]) {
-    match by {
-        By::Put => cluster.put(name, body).await.unwrap(),
-        By::Parts => {
-            let upload = cluster.begin(name).await;
+async fn write(cluster: &Cluster, method: WriteMethod, name: &str, body: &[u8]) {
+    match method {
+        WriteMethod::Put => cluster.put(name, body).await.unwrap(),
+        WriteMethod::Parts => {
+            let upload = cluster.start_upload(name).await;
             let part = cluster.part(name, &upload, 1, body).await;
             cluster.complete(name, &upload, &[part]).await;
         }
     }
 }
 
-/// Fills the disks, deletes everything `age` later, and says how long no write is taken then, and by how much it is another
-/// moment than what a node expected soon after the deletion, if it did.
-fn refused_for(by: By, age: Duration) -> (Duration, Option<Duration>) {
+/// Fills the disks and deletes all objects `age` later. Returns how long writes are then rejected, and the error in the
+/// time that a node predicted for this shortly after the deletion, if it made a prediction.
+fn time_until_writable(method: WriteMethod, age: Duration) -> (Duration, Option<Duration>) {
     Simulation::run(1, |simulation| async move {
         let cluster = Cluster::start_with(simulation, limits()).await;
         cluster.blocks.iter().for_each(|disk| disk.set_capacity(DISK_BYTES));
         for (seed, name) in [(1, "one"), (2, "two")] {
-            write(&cluster, by, name, &bytes(seed, OBJECT_BLOCKS)).await;
+            write(&cluster, method, name, &bytes(seed, OBJECT_BLOCKS)).await;
         }
         let new = bytes(3, OBJECT_BLOCKS);
         assert_eq!(cluster.put("new", &new).await, Err(StoreError::StorageFull));
@@ -61,41 +61,41 @@ fn refused_for(by: By, age: Duration) -> (Duration, Option<Duration>) {
             cluster.delete(name).await.unwrap();
         }
         let mut waited = Duration::ZERO;
-        let (coordinator, mut told_us) = (&cluster.stores[0].coordinator, None);
+        let (coordinator, mut predicted_us) = (&cluster.stores[0].coordinator, None);
         while cluster.put("new", &new).await.is_err() {
             cluster.sleep(PAUSE).await;
             waited += PAUSE;
-            assert!(waited < FOREVER, "no write is taken any more");
+            assert!(waited < FOREVER, "writes are never accepted again");
             if waited == ROUNDS {
-                let returning = coordinator.repairs().returning.by_time();
-                told_us = returning.keys().next().copied();
+                let returning = coordinator.repairs().reclaimable.by_time();
+                predicted_us = returning.keys().next().copied();
             }
         }
-        let off = |told_us| Duration::from_micros(coordinator.env.clock.wall_us().abs_diff(told_us));
-        (waited, told_us.map(off))
+        let off = |predicted_us| Duration::from_micros(coordinator.env.clock.wall_us().abs_diff(predicted_us));
+        (waited, predicted_us.map(off))
     })
 }
 
 #[test]
-fn writes_are_taken_again_when_the_short_grace_of_downloads_is_over() {
+fn full_disk_accepts_writes_after_the_short_grace_period() {
     let grace = Duration::from_millis(limits().collect_grace_full_ms);
-    for by in [By::Put, By::Parts] {
-        let (waited, off) = refused_for(by, Duration::from_secs(700));
+    for method in [WriteMethod::Put, WriteMethod::Parts] {
+        let (waited, off) = time_until_writable(method, Duration::from_secs(700));
         assert!((grace..grace + ROUNDS).contains(&waited), "{waited:?}");
         assert!(
             off.is_some_and(|off| off < ROUNDS),
-            "what status says is off by {off:?}"
+            "the predicted time is off by {off:?}"
         );
     }
 }
 
 #[test]
-fn the_grace_passes_while_what_was_just_written_may_still_be_proposed() {
+fn grace_period_of_new_objects_overlaps_their_proposal_deadline() {
     let limits = limits();
     let skew = Duration::from_millis(limits.clock_skew_max_ms);
     let proposed = Duration::from_secs(limits.upload_least_s) + 2 * skew;
-    for by in [By::Put, By::Parts] {
-        let (waited, _) = refused_for(by, Duration::ZERO);
+    for method in [WriteMethod::Put, WriteMethod::Parts] {
+        let (waited, _) = time_until_writable(method, Duration::ZERO);
         assert!(waited < proposed + ROUNDS, "{waited:?}");
     }
 }

@@ -10,31 +10,31 @@ use trellis_s3api::bucket::{AccessKey, BucketName, Rate, Secret};
 use trellis_s3api::store::{ObjectStore, Origin};
 use trellis_store::{KeyError, KeyRights, Provenance, RightChange};
 
-use super::{ClusterStore, member, three};
+use super::{ClusterStore, member, three_nodes};
 
-/// What this node verifies signatures with.
+/// The secret with which this node verifies signatures.
 async fn secret(store: &ClusterStore, key: &AccessKey) -> Secret {
     store.credential(key).await.unwrap().unwrap().secret
 }
 
 #[test]
-fn a_renewed_key_is_the_same_but_for_its_secret() {
+fn rotation_changes_only_the_secret_of_a_key() {
     Simulation::run(1, |simulation| async move {
-        let stores = three(&simulation, &SimulatedNetwork::new(&simulation, Faults::none()));
+        let stores = three_nodes(&simulation, &SimulatedNetwork::new(&simulation, Faults::none()));
         let old = stores[0].create_key("backups", true).await.unwrap();
         let keys = stores[0].list_keys().await.unwrap();
-        // From here on all of them remember the old secret.
+        // Every node caches the old secret.
         for store in &stores {
             assert_eq!(secret(store, &old.id).await, old.secret);
         }
 
         let (key, new) = stores[1].renew_key(old.id.as_str()).await.unwrap();
         assert_ne!(new, old.secret);
-        assert_eq!(secret(&stores[1], &old.id).await, new, "at once where it was renewed");
-        let remembered = Duration::from_millis(Limits::default().control_cache_ms);
-        simulation.sleep(remembered).await;
+        assert_eq!(secret(&stores[1], &old.id).await, new, "on the rotating node");
+        let ttl = Duration::from_millis(Limits::default().control_cache_ms);
+        simulation.sleep(ttl).await;
         for store in &stores {
-            assert_eq!(secret(store, &old.id).await, new, "everywhere after a while");
+            assert_eq!(secret(store, &old.id).await, new, "on all nodes after the cache TTL");
         }
         assert_eq!(keys, [key]);
         assert_eq!(stores[2].list_keys().await.unwrap(), keys);
@@ -42,12 +42,12 @@ fn a_renewed_key_is_the_same_but_for_its_secret() {
 }
 
 #[test]
-fn of_two_renewals_at_once_one_shows_a_secret_and_it_works() {
+fn only_one_of_two_concurrent_rotations_succeeds_and_its_secret_is_valid() {
     for seed in 1..=8 {
         Simulation::run(seed, |simulation| async move {
-            let stores = three(&simulation, &SimulatedNetwork::new(&simulation, Faults::none()));
+            let stores = three_nodes(&simulation, &SimulatedNetwork::new(&simulation, Faults::none()));
             let id = stores[0].create_key("backups", true).await.unwrap().id;
-            // All three have it, also the one that was not waited for.
+            // Let the key reach the replica that was not part of the write quorum.
             simulation.sleep(Duration::from_secs(1)).await;
             let renewals = tokio::join!(stores[0].renew_key(id.as_str()), stores[1].renew_key(id.as_str()));
             let shown = match renewals {
@@ -61,10 +61,10 @@ fn of_two_renewals_at_once_one_shows_a_secret_and_it_works() {
 }
 
 #[test]
-fn a_key_is_not_called_deleted_that_was_renewed_meanwhile() {
+fn key_deletion_that_loses_a_race_with_a_rotation_reports_failure() {
     let met = (1..=40).filter(|seed| {
         Simulation::run(*seed, |simulation| async move {
-            let stores = three(&simulation, &SimulatedNetwork::new(&simulation, Faults::none()));
+            let stores = three_nodes(&simulation, &SimulatedNetwork::new(&simulation, Faults::none()));
             let id = stores[0].create_key("leaked", true).await.unwrap().id;
             simulation.sleep(Duration::from_secs(1)).await;
             let delete = async {
@@ -74,20 +74,20 @@ fn a_key_is_not_called_deleted_that_was_renewed_meanwhile() {
                 stores[1].delete_key(id.as_str()).await
             };
             let (renewed, deleted) = tokio::join!(stores[0].renew_key(id.as_str()), delete);
-            let is_there = stores[2].credential(&id).await.unwrap().is_some();
+            let exists = stores[2].credential(&id).await.unwrap().is_some();
             match deleted {
-                Ok(()) => assert!(!is_there),
-                Err(KeyError::RenewedMeanwhile(_)) => assert!(is_there && renewed.is_ok()),
+                Ok(()) => assert!(!exists),
+                Err(KeyError::RenewedMeanwhile(_)) => assert!(exists && renewed.is_ok()),
                 Err(other) => panic!("{other:?}"),
             }
-            is_there
+            exists
         })
     });
-    assert!(met.count() > 0, "the deletion came first, always");
+    assert!(met.count() > 0, "the rotation never won the race");
 }
 
 #[test]
-fn a_renewal_whose_outcome_is_unknown_can_be_repeated() {
+fn rotation_with_an_unknown_outcome_can_be_retried() {
     const ONE_WAY: Duration = Duration::from_millis(500);
     Simulation::run(1, |simulation| async move {
         let faults = Faults {
@@ -96,10 +96,10 @@ fn a_renewal_whose_outcome_is_unknown_can_be_repeated() {
             ..Faults::none()
         };
         let network = SimulatedNetwork::new(&simulation, faults);
-        let stores = three(&simulation, &network);
+        let stores = three_nodes(&simulation, &network);
         let id = stores[0].create_key("backups", true).await.unwrap().id;
         let cut = async {
-            // The key was read and the promises are there; the new secret is on its way to the others.
+            // The key has been read and the promises have arrived; the new secret is in flight to the other replicas.
             simulation.sleep(4 * ONE_WAY + ONE_WAY / 2).await;
             for other in [2, 3] {
                 network.cut(PeerId(member(1).key), PeerId(member(other).key));
@@ -117,7 +117,7 @@ fn a_renewal_whose_outcome_is_unknown_can_be_repeated() {
 #[test]
 fn child_key_follows_every_restriction_of_its_parent_on_all_nodes() {
     Simulation::run(1, |simulation| async move {
-        let stores = three(&simulation, &SimulatedNetwork::new(&simulation, Faults::none()));
+        let stores = three_nodes(&simulation, &SimulatedNetwork::new(&simulation, Faults::none()));
         let (store, name) = (&stores[0], BucketName::parse("photos").unwrap());
         let parent = store.create_key("parent", true).await.unwrap().id;
         let origin = Origin {
@@ -127,7 +127,8 @@ fn child_key_follows_every_restriction_of_its_parent_on_all_nodes() {
         let bucket = store.create_bucket(&origin, &name).await.unwrap();
         let (rights, provenance) = (KeyRights::default(), Provenance::child(parent.as_str(), &bucket));
         let child = store.create_key_from("child", rights, provenance).await.unwrap().id;
-        // The rate limit of the child, or `None` if the child is rejected. The node that made a change applies it at once.
+        // The rate limit of the child, or `None` if the child is rejected. The node that made a change applies it
+        // immediately.
         let child_rate = async || {
             let rate = async |store: &ClusterStore| store.credential(&child).await.unwrap().map(|found| found.rate);
             let local = rate(store).await;

@@ -1,4 +1,4 @@
-//! Lifecycle rules end what they are about, when it is time, and nothing that was written since.
+//! Lifecycle rules expire matching objects when they are due, and spare objects that were overwritten since.
 
 use std::time::Duration;
 
@@ -7,8 +7,8 @@ use trellis_s3api::error::StoreError;
 use trellis_s3api::settings::{Setting, SettingsChange};
 use trellis_s3api::store::ObjectStore;
 
-use super::collection::{Cluster, bytes, names};
-use super::unfinished::by_default;
+use super::collection::{Cluster, block_hashes, bytes};
+use super::incomplete_uploads::default_upload_limits;
 
 const HOUR: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -31,9 +31,9 @@ impl Cluster {
 }
 
 #[test]
-fn what_is_due_ends_and_what_was_written_since_stays() {
+fn due_objects_and_uploads_expire_and_an_overwrite_resets_the_age() {
     Simulation::run(1, |simulation| async move {
-        let cluster = Cluster::start_with(simulation, by_default()).await;
+        let cluster = Cluster::start_with(simulation, default_upload_limits()).await;
         let action = "<Status>Enabled</Status><Filter><Prefix>logs/</Prefix></Filter>";
         cluster
             .set_rules(Some(&format!(
@@ -46,25 +46,29 @@ fn what_is_due_ends_and_what_was_written_since_stays() {
         for (name, content) in [("logs/old", &old), ("logs/new", &kept), ("else", &kept)] {
             cluster.put(name, content).await.unwrap();
         }
-        let upload = cluster.begin("logs/upload").await;
+        let upload = cluster.start_upload("logs/upload").await;
         cluster.part("logs/upload", &upload, 1, &bytes(3, 1)).await;
         cluster.sleep(DAY + DAY / 2).await;
         assert!(cluster.has("logs/old").await && cluster.has("logs/new").await);
-        // The same bytes once more: its days begin again.
+        // Overwriting an object with the same content resets its age.
         cluster.put("logs/new", &kept).await.unwrap();
 
         cluster.sleep(DAY + DAY / 2 + 2 * HOUR).await;
         assert!(!cluster.has("logs/old").await && cluster.has("logs/new").await);
         cluster.sleep(2 * DAY).await;
         assert!(!cluster.has("logs/new").await && cluster.has("else").await);
-        assert_eq!(cluster.stored(&[0, 1, 2]), names(&kept), "the upload is over as well");
+        assert_eq!(
+            cluster.stored(&[0, 1, 2]),
+            block_hashes(&kept),
+            "the upload must be aborted too"
+        );
     });
 }
 
 #[test]
-fn rules_that_are_taken_back_end_nothing() {
+fn removed_rules_expire_nothing() {
     Simulation::run(2, |simulation| async move {
-        let cluster = Cluster::start_with(simulation, by_default()).await;
+        let cluster = Cluster::start_with(simulation, default_upload_limits()).await;
         let rule = "<Rule><Status>Enabled</Status><Filter/><Expiration><Days>1</Days></Expiration></Rule>";
         cluster.set_rules(Some(rule)).await;
         cluster.put("a", &bytes(1, 1)).await.unwrap();

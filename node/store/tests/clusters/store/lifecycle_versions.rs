@@ -18,14 +18,14 @@ use trellis_s3api::store::{ObjectStore, PutObject};
 use trellis_store::common::support::CoordinatorExt;
 use trellis_store::{ClusterStore, SecretWrapping};
 
-use super::collection::{Cluster, bytes, names};
-use super::three;
-use super::unfinished::by_default;
+use super::collection::{Cluster, block_hashes, bytes};
+use super::incomplete_uploads::default_upload_limits;
+use super::three_nodes;
 use crate::fixtures::{get, key, origin};
 
 const HOUR: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(24 * 3600);
-/// The day of workers that a test starts itself.
+/// The length of a day for workers that a test starts itself.
 const SHORT_DAY: Duration = Duration::from_secs(240);
 
 const EXPIRE: &str = "<Expiration><Days>1</Days></Expiration>";
@@ -91,7 +91,7 @@ fn spawn_worker(store: &ClusterStore) {
 /// Three nodes without workers, and a bucket with versioning.
 async fn versioned(simulation: &Simulation) -> (SimulatedNetwork, Vec<ClusterStore>, BucketInfo) {
     let network = SimulatedNetwork::new(simulation, Faults::none());
-    let stores = three(simulation, &network);
+    let stores = three_nodes(simulation, &network);
     let name = BucketName::parse("bucket").unwrap();
     let bucket = stores[0].create_bucket(&origin(), &name).await.unwrap();
     set(&stores[0], &bucket, Setting::Versioning, Versioning::Enabled.document()).await;
@@ -121,7 +121,7 @@ fn concurrent_workers_create_one_delete_marker() {
 #[test]
 fn versions_and_then_the_marker_expire_and_their_space_is_reclaimed() {
     Simulation::run(1, |simulation| async move {
-        let cluster = Cluster::start_with(simulation, by_default()).await;
+        let cluster = Cluster::start_with(simulation, default_upload_limits()).await;
         let (store, bucket) = (&cluster.stores[0], &cluster.bucket);
         let (legacy, newer) = (bytes(1, 1), bytes(2, 2));
         cluster.put("a", &legacy).await.unwrap();
@@ -134,12 +134,12 @@ fn versions_and_then_the_marker_expire_and_their_space_is_reclaimed() {
         assert_eq!(sizes(store, bucket).await.len(), 2);
         cluster.sleep(DAY + 6 * HOUR).await;
         assert_eq!(sizes(store, bucket).await, [Some(newer.len() as u64)]);
-        assert_eq!(cluster.stored(&[0, 1, 2]), names(&newer));
+        assert_eq!(cluster.stored(&[0, 1, 2]), block_hashes(&newer));
 
         set_rule(store, bucket, &format!("{EXPIRE}{EXPIRE_NONCURRENT}")).await;
         cluster.sleep(2 * DAY + 6 * HOUR).await;
         assert_eq!(sizes(store, bucket).await, []);
-        assert_eq!(cluster.stored(&[0, 1, 2]), names(&[]));
+        assert_eq!(cluster.stored(&[0, 1, 2]), block_hashes(&[]));
     });
 }
 
@@ -148,7 +148,7 @@ fn newest_noncurrent_versions_are_retained_when_a_key_spans_pages() {
     Simulation::run(2, |simulation| async move {
         let limits = Limits {
             scan_max_rows: 2,
-            ..by_default()
+            ..default_upload_limits()
         };
         let cluster = Cluster::start_with(simulation, limits).await;
         let (store, bucket) = (&cluster.stores[0], &cluster.bucket);

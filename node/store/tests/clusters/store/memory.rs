@@ -1,4 +1,4 @@
-//! How far an upload reads ahead of what is stored.
+//! How far an upload reads ahead of the blocks that have been stored.
 
 use std::sync::{Arc, Mutex};
 
@@ -19,7 +19,7 @@ use crate::fixtures::{key, member, origin};
 const BLOCK_BYTES: usize = 1 << 18;
 const BLOCKS: u8 = 6;
 
-/// How many blocks an upload reads before the first is on disk, where the node has memory for so many.
+/// The number of blocks that an upload reads before the first is on disk, if the node has memory for `memory_blocks`.
 fn read_at_once(memory_blocks: usize) -> usize {
     Simulation::run(1, |simulation| async move {
         let limits = Limits {
@@ -51,6 +51,6 @@ fn read_at_once(memory_blocks: usize) -> usize {
 }
 
 #[test]
-fn an_upload_reads_no_further_block_while_the_memory_for_blocks_is_full() {
+fn upload_stops_reading_while_block_memory_is_exhausted() {
     assert_eq!([1, 2, 64].map(read_at_once), [1, 2, usize::from(BLOCKS)]);
 }

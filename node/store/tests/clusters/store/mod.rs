@@ -1,5 +1,5 @@
-//! Three nodes in memory, under a seed: the conformance suite, what operations cost in time and memory, what is collected, uploads that
-//! nobody finishes, and access keys.
+//! Tests of the object store on deterministic in-memory clusters: the conformance suite here, and one module for each
+//! feature.
 
 mod annotations;
 mod bodies_on_disk;
@@ -7,25 +7,25 @@ mod collection;
 mod collection_on_disk;
 mod conditions;
 mod encryption;
+mod encryption_keys;
 mod entries;
 mod events;
 mod full_disk;
+mod incomplete_uploads;
 mod key_deletion;
 mod keys;
 mod lifecycle;
 mod lifecycle_versions;
 mod locked_versions;
 mod memory;
+mod permissions;
 mod quota;
 mod races;
 mod read_modes;
 mod restore;
-mod rights;
 mod round_trips;
 mod search;
-mod secrets;
 mod shards;
-mod unfinished;
 mod versions;
 
 use std::sync::Arc;
@@ -44,7 +44,7 @@ use trellis_store::{ClusterStore, SecretWrapping};
 
 use crate::fixtures::member;
 
-/// The store of a node on these disks; nothing runs in the background.
+/// Starts the store of a node on these disks, without background workers.
 fn start(
     network: &SimulatedNetwork,
     node: &SimulatedNode,
@@ -73,16 +73,16 @@ fn start(
     )
 }
 
-/// Three nodes, each in a zone of its own.
-fn three(simulation: &Simulation, network: &SimulatedNetwork) -> Vec<ClusterStore> {
+/// Three nodes, each in a separate zone.
+fn three_nodes(simulation: &Simulation, network: &SimulatedNetwork) -> Vec<ClusterStore> {
     let limits = Limits {
         block_bytes: 1 << 18,
         ..Limits::default()
     };
-    three_with(simulation, network, &limits)
+    three_nodes_with(simulation, network, &limits)
 }
 
-fn three_with(simulation: &Simulation, network: &SimulatedNetwork, limits: &Limits) -> Vec<ClusterStore> {
+fn three_nodes_with(simulation: &Simulation, network: &SimulatedNetwork, limits: &Limits) -> Vec<ClusterStore> {
     let members: Vec<Member> = (1..=3).map(member).collect();
     let layout = initial(members.clone(), 3, 16).unwrap();
     let fresh = |(name, member)| {
@@ -96,7 +96,7 @@ fn three_with(simulation: &Simulation, network: &SimulatedNetwork, limits: &Limi
 fn three_nodes_pass_the_conformance_suite() {
     let violations = Simulation::run(1, |simulation| async move {
         let network = SimulatedNetwork::new(&simulation, Faults::none());
-        let stores = three(&simulation, &network);
+        let stores = three_nodes(&simulation, &network);
         run_all(&stores[0], &AccessKey("caller".to_owned())).await
     });
     assert_eq!(violations, vec![]);

@@ -1,4 +1,4 @@
-//! A bucket holds no more than it may, no matter how many write at the same time through one node.
+//! A bucket never exceeds its quota, regardless of the number of concurrent writes through one node.
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -6,14 +6,14 @@ use trellis_env::simulation::Simulation;
 use trellis_link::simulated::{Faults, SimulatedNetwork};
 use trellis_s3api::body::Body;
 use trellis_s3api::bucket::{BucketInfo, BucketName};
-use trellis_s3api::error::{Exceeded, StoreError};
+use trellis_s3api::error::{ExceededQuota, StoreError};
 use trellis_s3api::object::condition::WriteCondition;
 use trellis_s3api::settings::quota::Quota;
 use trellis_s3api::store::multipart::{Completion, NamedPart, PartInfo};
 use trellis_s3api::store::{NewUpload, ObjectStore, PartTarget, PutObject};
 use trellis_store::ClusterStore;
 
-use super::three;
+use super::three_nodes;
 use crate::fixtures::{key, origin};
 
 async fn put(store: &ClusterStore, bucket: &BucketInfo, name: &str, bytes: usize) -> Result<(), StoreError> {
@@ -63,7 +63,7 @@ fn parts_of_all_uploads_count_until_their_upload_is_aborted() {
     const PART: usize = 100_000;
     for seed in 0..3 {
         Simulation::run(seed, |simulation| async move {
-            let stores = three(&simulation, &SimulatedNetwork::new(&simulation, Faults::none()));
+            let stores = three_nodes(&simulation, &SimulatedNetwork::new(&simulation, Faults::none()));
             let store = &stores[0];
             let bucket = bucket_with(store, bytes_quota(5 * PART as u64)).await;
             put(store, &bucket, "object", PART).await.unwrap();
@@ -96,7 +96,7 @@ fn parts_of_all_uploads_count_until_their_upload_is_aborted() {
 #[test]
 fn upload_may_use_the_space_of_the_object_that_it_replaces() {
     Simulation::run(1, |simulation| async move {
-        let store = &three(&simulation, &SimulatedNetwork::new(&simulation, Faults::none()))[0];
+        let store = &three_nodes(&simulation, &SimulatedNetwork::new(&simulation, Faults::none()))[0];
         let bucket = bucket_with(store, bytes_quota(1_000)).await;
         put(store, &bucket, "object", 1_000).await.unwrap();
         let upload = create_upload(store, &bucket, "object").await;
@@ -107,12 +107,12 @@ fn upload_may_use_the_space_of_the_object_that_it_replaces() {
 }
 
 #[test]
-fn racing_writes_fill_a_bucket_and_do_not_pass_its_quota() {
+fn concurrent_writes_fill_a_bucket_without_exceeding_its_quota() {
     const WRITES: usize = 30;
     for seed in 0..6 {
         Simulation::run(seed, |simulation| async move {
             let network = SimulatedNetwork::new(&simulation, Faults::none());
-            let store = three(&simulation, &network).remove(0);
+            let store = three_nodes(&simulation, &network).remove(0);
             let quota = Quota {
                 objects: Some(20),
                 bytes: Some(1_000),
@@ -121,11 +121,15 @@ fn racing_writes_fill_a_bucket_and_do_not_pass_its_quota() {
             let names: Vec<String> = (0..WRITES).map(|number| format!("object {number}")).collect();
             let written = join_all(names.iter().map(|name| put(&store, &bucket, name, 100))).await;
             assert_eq!(written.iter().filter(|put| put.is_ok()).count(), 10, "{written:?}");
-            let full = Err(StoreError::QuotaExceeded(Exceeded::Bytes(1_000)));
+            let full = Err(StoreError::QuotaExceeded(ExceededQuota::Bytes(1_000)));
             assert!(written.iter().all(|put| put.is_ok() || *put == full), "{written:?}");
 
             let there = &names[written.iter().position(Result::is_ok).unwrap()];
-            assert_eq!(put(&store, &bucket, there, 100).await, Ok(()), "it gets no fuller");
+            assert_eq!(
+                put(&store, &bucket, there, 100).await,
+                Ok(()),
+                "a replacement of equal size must fit"
+            );
             assert_eq!(put(&store, &bucket, there, 101).await, full);
             store
                 .delete_object(&origin(), &bucket, &key(there), WriteCondition::none())
@@ -139,11 +143,11 @@ fn racing_writes_fill_a_bucket_and_do_not_pass_its_quota() {
 }
 
 #[test]
-fn an_upload_in_parts_is_judged_when_it_is_completed() {
+fn multipart_upload_is_checked_against_the_quota_on_completion() {
     const PART: usize = 5 << 20;
     Simulation::run(1, |simulation| async move {
         let network = SimulatedNetwork::new(&simulation, Faults::none());
-        let store = three(&simulation, &network).remove(0);
+        let store = three_nodes(&simulation, &network).remove(0);
         let bucket = bucket_with(&store, Quota::default()).await;
         let (origin, name) = (origin(), key("parts"));
         let upload = store.create_upload(&origin, &bucket, &name, NewUpload::default());
@@ -176,9 +180,9 @@ fn an_upload_in_parts_is_judged_when_it_is_completed() {
                 completed.await.map(|object| object.size)
             }
         };
-        let full = StoreError::QuotaExceeded(Exceeded::Bytes(PART as u64 + 1));
+        let full = StoreError::QuotaExceeded(ExceededQuota::Bytes(PART as u64 + 1));
         assert_eq!(complete(&parts).await, Err(full.clone()));
-        // It is still there, and can be completed with less.
+        // The upload is still open, and can be completed with fewer parts.
         assert_eq!(complete(&parts[..1]).await, Ok(PART as u64));
         assert_eq!(put(&store, &bucket, "large", PART).await, Err(full));
     });

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::TryStreamExt;
-use trellis_cluster::{Movers, Repairer};
+use trellis_cluster::{Migrator, Repairer};
 use trellis_env::simulation::Simulation;
 use trellis_link::PeerId;
 use trellis_link::simulated::Faults;
@@ -20,7 +20,7 @@ use super::collection::{Cluster, bytes};
 use crate::fixtures::key;
 
 const ROUND_TRIP: Duration = Duration::from_millis(100);
-/// Long enough for messages and for a comparison that is due, and well within the staleness bound.
+/// Long enough for messages and a due anti-entropy repair, and well within the staleness bound.
 const MOMENT: Duration = Duration::from_secs(5);
 const MAX_STALE: Duration = Duration::from_secs(120);
 /// The node that serves the reads. Node 0 serves the writes.
@@ -43,7 +43,7 @@ impl Cluster {
         });
         cluster.put("old", b"from before").await.unwrap();
         for (node, store) in cluster.nodes.iter().zip(&cluster.stores) {
-            let movers = Movers::new(store.coordinator.clone(), Arc::new(store.clone()));
+            let movers = Migrator::new(store.coordinator.clone(), Arc::new(store.clone()));
             let repairer = Repairer::new(store.coordinator.clone(), &movers);
             node.env().spawner.spawn("repairer", Box::pin(repairer.run()));
         }
@@ -54,7 +54,7 @@ impl Cluster {
         cluster
     }
 
-    /// Cuts the links between the reading site and these nodes.
+    /// Cuts the connections between the reading site and these nodes.
     fn disconnect(&self, others: &[usize]) {
         let peer = |node: usize| PeerId(self.members[node].key);
         for other in others {
@@ -179,7 +179,7 @@ fn a_site_without_a_quorum_serves_until_its_limits() {
             ..bounded()
         };
         let cluster = Cluster::with_local_reads(simulation, consistency).await;
-        let (content, upload) = (bytes(1, 3), cluster.begin("parts").await);
+        let (content, upload) = (bytes(1, 3), cluster.start_upload("parts").await);
         let part = cluster.part("parts", &upload, 1, &content).await;
         cluster.complete("parts", &upload, &[part]).await;
         cluster.sleep(MOMENT).await;

@@ -220,7 +220,7 @@ fn version_with_the_same_etag_is_restored_only_if_its_metadata_differs() {
         for name in ["identical", "retyped"] {
             cluster.put(name, b"same").await.unwrap();
         }
-        let upload = cluster.begin("multipart").await;
+        let upload = cluster.start_upload("multipart").await;
         let part = cluster.part("multipart", &upload, 1, &bytes(1, 3)).await;
         cluster.complete("multipart", &upload, &[part]).await;
         let request = cluster.restore_point().await;

@@ -1,4 +1,4 @@
-//! What operations cost in round trips between nodes: the currency of a cluster over long links.
+//! The number of round trips between nodes for each operation, which dominates latency in a geo-distributed cluster.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -17,20 +17,20 @@ use trellis_s3api::error::StoreError;
 use trellis_s3api::object::condition::{EtagSet, WriteCondition};
 use trellis_s3api::settings::Setting;
 use trellis_s3api::settings::versioning::Versioning;
-use trellis_s3api::store::multipart::{Completion as Asked, NamedPart, PART_MIN_BYTES};
+use trellis_s3api::store::multipart::{Completion as CompletionBody, NamedPart, PART_MIN_BYTES};
 use trellis_s3api::store::scan::{Scan, UploadId};
 use trellis_s3api::store::versions::{DeleteObject, VersionBound, VersionScan};
 use trellis_s3api::store::{NewUpload, ObjectReader, ObjectStore, Origin, PartTarget, PutObject};
-use trellis_spec::row::{Body as Stored, Completion, Object, PageRef, UploadState};
+use trellis_spec::row::{Body as RowBody, Completion, Object, PageRef, UploadState};
 use trellis_spec::stamp::Stamp;
 use trellis_store::common::ids::upload_id;
 use trellis_store::common::support::CoordinatorExt;
 use trellis_store::uploads::assembly::fingerprint;
 
-use super::{ClusterStore, three, three_with};
+use super::{ClusterStore, three_nodes, three_nodes_with};
 use crate::fixtures::{key, origin};
 
-/// Far more than disks and processors take in a simulation.
+/// Far longer than any simulated disk or CPU delay.
 const ROUND_TRIP: Duration = Duration::from_secs(1);
 
 /// A client of the first of three nodes, with a bucket.
@@ -41,18 +41,18 @@ struct Client {
     bucket: BucketInfo,
 }
 
-fn with_a_client<F: Future<Output = ()>>(seed: u64, scenario: impl FnOnce(Client) -> F) {
-    at_a_distance(seed, ROUND_TRIP, scenario);
+fn with_client<F: Future<Output = ()>>(seed: u64, scenario: impl FnOnce(Client) -> F) {
+    with_latency(seed, ROUND_TRIP, scenario);
 }
 
-fn at_a_distance<F: Future<Output = ()>>(seed: u64, round_trip: Duration, scenario: impl FnOnce(Client) -> F) {
+fn with_latency<F: Future<Output = ()>>(seed: u64, round_trip: Duration, scenario: impl FnOnce(Client) -> F) {
     Simulation::run(seed, |simulation| async move {
         let faults = Faults {
             delay_min: round_trip / 2,
             jitter_max: Duration::ZERO,
             ..Faults::none()
         };
-        let stores = three(&simulation, &SimulatedNetwork::new(&simulation, faults));
+        let stores = three_nodes(&simulation, &SimulatedNetwork::new(&simulation, faults));
         let origin = origin();
         let name = BucketName::parse("far-away").unwrap();
         let bucket = stores[0].create_bucket(&origin, &name).await.unwrap();
@@ -75,7 +75,7 @@ impl Client {
         &self.stores[0]
     }
 
-    /// Runs an operation and returns its cost.
+    /// Runs an operation, and returns its number of round trips with its result.
     async fn cost<T>(&self, operation: impl Future<Output = Result<T, StoreError>>) -> (u128, T) {
         let before = self.simulation.now();
         let result = operation.await.unwrap();
@@ -103,45 +103,45 @@ impl Client {
             let size = reader.info().size;
             let mut stream = reader.read(0..size);
             let mut length = 0;
-            while let Some(piece) = stream.next().await {
-                length += piece?.len();
+            while let Some(chunk) = stream.next().await {
+                length += chunk?.len();
             }
             Ok(length)
         };
         self.cost(read).await
     }
 
-    async fn upload(&self, name: &str) -> (UploadId, Asked) {
+    async fn upload(&self, name: &str) -> (UploadId, CompletionBody) {
         let (store, key) = (self.store(), key(name));
         let new = NewUpload::default();
         let upload = store.create_upload(&self.origin, &self.bucket, &key, new).await;
         let upload = upload.unwrap();
-        let mut asked = Asked::default();
+        let mut request = CompletionBody::default();
         for number in 1..=2 {
             let (key, upload) = (key.clone(), upload.clone());
             let target = PartTarget { key, upload, number };
             let body = Body::from_bytes(bytes(usize::try_from(PART_MIN_BYTES).unwrap()));
             let part = store.put_part(&self.origin, &self.bucket, &target, body).await;
-            asked.parts.push(NamedPart {
+            request.parts.push(NamedPart {
                 number,
                 etag: part.unwrap().etag,
                 checksum: None,
             });
         }
-        (upload, asked)
+        (upload, request)
     }
 
     async fn complete(
         &self,
         name: &str,
         upload: &UploadId,
-        asked: &Asked,
+        request: &CompletionBody,
         condition: WriteCondition,
     ) -> Result<(), StoreError> {
-        let asked = asked.clone();
+        let request = request.clone();
         let (store, key) = (self.store(), key(name));
         store
-            .complete_upload(&self.origin, &self.bucket, &key, upload, asked, condition)
+            .complete_upload(&self.origin, &self.bucket, &key, upload, request, condition)
             .await
             .map(drop)
     }
@@ -155,8 +155,8 @@ fn if_absent() -> WriteCondition {
 }
 
 #[test]
-fn operations_cost_what_they_must() {
-    with_a_client(1, |client| async move {
+fn basic_operations_take_the_minimum_number_of_round_trips() {
+    with_client(1, |client| async move {
         let small = client.put("small", 1_000, WriteCondition::none()).await;
         let large = client.put("large", 1_000_000, WriteCondition::none()).await;
         let created = client.put("created", 1_000, if_absent()).await;
@@ -184,18 +184,18 @@ fn operations_cost_what_they_must() {
 }
 
 #[test]
-fn a_page_passes_over_what_was_deleted_in_one_round_trip() {
-    list_behind_deleted(1500, 4, 1);
+fn listing_skips_short_tombstones_in_one_round_trip() {
+    list_after_tombstones(1500, 4, 1);
 }
 
-/// Some hundred of these keys fill a message.
+/// A few hundred of these keys fill a message.
 #[test]
-fn many_pages_of_what_was_deleted_are_skipped() {
-    list_behind_deleted(3000, 1000, 3);
+fn listing_skips_many_pages_of_tombstones_in_three_round_trips() {
+    list_after_tombstones(3000, 1000, 3);
 }
 
-fn list_behind_deleted(deleted: u32, key_bytes: usize, round_trips: u128) {
-    with_a_client(5, |client| async move {
+fn list_after_tombstones(deleted: u32, key_bytes: usize, round_trips: u128) {
+    with_client(5, |client| async move {
         let delete = async |number: u32| {
             let (name, condition) = (key(&format!("{number:0key_bytes$}")), WriteCondition::none());
             let store = client.store();
@@ -222,23 +222,23 @@ fn list_behind_deleted(deleted: u32, key_bytes: usize, round_trips: u128) {
 
 #[test]
 fn completing_an_upload_costs_four_round_trips() {
-    with_a_client(2, |client| async move {
-        let (upload, asked) = client.upload("film").await;
-        let complete = client.complete("film", &upload, &asked, WriteCondition::none());
+    with_client(2, |client| async move {
+        let (upload, request) = client.upload("film").await;
+        let complete = client.complete("film", &upload, &request, WriteCondition::none());
         assert_eq!(client.cost(complete).await.0, 4);
 
-        let (upload, asked) = client.upload("song").await;
-        let complete = client.complete("song", &upload, &asked, if_absent());
+        let (upload, request) = client.upload("song").await;
+        let complete = client.complete("song", &upload, &request, if_absent());
         assert_eq!(client.cost(complete).await.0, 5);
     });
 }
 
 #[test]
 fn only_the_first_request_waits_for_a_lookup() {
-    at_a_distance(4, Duration::from_millis(100), |client| async move {
+    with_latency(4, Duration::from_millis(100), |client| async move {
         let name = &client.bucket.name;
         client.store().bucket(name).await.unwrap();
-        // Longer than anything is remembered, in steps shorter than half of that.
+        // Longer than the cache TTL in total, in steps shorter than half of it.
         for _ in 0..20 {
             client.simulation.sleep(Duration::from_millis(700)).await;
             let before = client.simulation.now();
@@ -249,16 +249,16 @@ fn only_the_first_request_waits_for_a_lookup() {
 }
 
 #[test]
-fn a_claim_whose_manifest_never_arrived_is_given_back() {
-    with_a_client(3, |client| async move {
-        let (upload, asked) = client.upload("film").await;
-        claim_without_a_manifest(&client, &upload, &asked).await;
+fn upload_is_reopened_if_its_claim_has_no_manifest() {
+    with_client(3, |client| async move {
+        let (upload, request) = client.upload("film").await;
+        claim_without_a_manifest(&client, &upload, &request).await;
 
-        let complete = || client.complete("film", &upload, &asked, WriteCondition::none());
-        // Its time is not over: the node that claimed may still be at work.
+        let complete = || client.complete("film", &upload, &request, WriteCondition::none());
+        // The claim has not expired, so its coordinator may still be running.
         assert_eq!(complete().await, Err(StoreError::SlowDown));
         client.simulation.sleep(Duration::from_secs(60)).await;
-        // Found abandoned and given back; the repeat that every client makes completes it.
+        // The first request finds the claim abandoned and reopens the upload. The client's retry completes it.
         assert_eq!(complete().await, Err(StoreError::SlowDown));
         assert_eq!(complete().await, Ok(()));
         let size = 2 * usize::try_from(PART_MIN_BYTES).unwrap();
@@ -266,8 +266,8 @@ fn a_claim_whose_manifest_never_arrived_is_given_back() {
     });
 }
 
-/// What a coordinator leaves that dies between its claim and the pages of its manifest.
-async fn claim_without_a_manifest(client: &Client, upload: &UploadId, asked: &Asked) {
+/// Creates the state that a coordinator leaves if it crashes after its claim, but before storing the manifest.
+async fn claim_without_a_manifest(client: &Client, upload: &UploadId, request: &CompletionBody) {
     let store = client.store();
     let id = upload_id(upload).unwrap();
     let found = store
@@ -282,14 +282,14 @@ async fn claim_without_a_manifest(client: &Client, upload: &UploadId, asked: &As
         size: 10,
         etag: "never-2".to_owned(),
         headers: BTreeMap::new(),
-        body: Stored::Paged(PageRef {
+        body: RowBody::Paged(PageRef {
             manifest,
             page_bytes: vec![10],
         }),
     };
     let completion = Completion {
         op: store.coordinator.fresh_op(),
-        asked: fingerprint(asked),
+        asked: fingerprint(request),
         object,
         stamp,
         until: stamp.time + 10_000_000,
@@ -297,7 +297,7 @@ async fn claim_without_a_manifest(client: &Client, upload: &UploadId, asked: &As
     let state = UploadState::Completing(completion);
     let moved = store
         .uploads
-        .move_upload(&found, store.coordinator.fresh_op(), state)
+        .change_state(&found, store.coordinator.fresh_op(), state)
         .await;
     assert!(moved.unwrap().is_some());
 }
@@ -315,7 +315,7 @@ fn versioning_adds_no_round_trip_to_reads_and_small_writes() {
             control_cache_ms: 600_000,
             ..Limits::default()
         };
-        let stores = three_with(&simulation, &SimulatedNetwork::new(&simulation, faults), &limits);
+        let stores = three_nodes_with(&simulation, &SimulatedNetwork::new(&simulation, faults), &limits);
         let (origin, name) = (origin(), BucketName::parse("far-away").unwrap());
         let bucket = stores[0].create_bucket(&origin, &name).await.unwrap();
         let client = Client {

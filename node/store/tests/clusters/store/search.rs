@@ -72,7 +72,7 @@ impl Cluster {
         changed.await.unwrap();
     }
 
-    /// Waits until no request is sent again, and then disconnects only this node.
+    /// Waits until no request is being retried, and then disconnects only this node.
     async fn isolate_only(&self, node: usize) {
         self.simulation.sleep(Duration::from_secs(10)).await;
         self.network.heal();

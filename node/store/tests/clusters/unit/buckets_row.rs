@@ -11,7 +11,7 @@ use trellis_strategies::any_value;
 
 proptest! {
     #[test]
-    fn a_bucket_comes_back_with_its_settings(
+    fn bucket_row_round_trips_with_its_settings(
         (bucket, settings) in any_value::<(Bucket, Settings)>(),
         fields in any_value::<BTreeMap<u16, Blob>>(),
     ) {
@@ -20,7 +20,7 @@ proptest! {
         prop_assert_eq!(BucketRow::read(&written), Some(row.clone()));
         let is_plain = row.settings.is_empty() && row.fields.is_empty();
         prop_assert_eq!(written.extended().is_none(), is_plain);
-        // A listing has heads only: they tell the bucket, and nobody takes them for one without settings.
+        // A listing omits the settings. Such a row identifies its bucket, but must not decode as one without settings.
         let head = written.head();
         prop_assert_eq!(head.bucket(), Some(&row.bucket));
         prop_assert_eq!(BucketRow::read(&head).is_some(), row.settings.is_empty());

@@ -7,7 +7,7 @@ use trellis_store::common::ids::{upload_id, upload_text};
 
 proptest! {
     #[test]
-    fn an_upload_is_found_by_the_id_that_its_client_was_told(id in any::<[u8; 16]>(), cut in 0..32_usize) {
+    fn upload_id_round_trips_and_a_truncated_one_is_rejected(id in any::<[u8; 16]>(), cut in 0..32_usize) {
         let text = upload_text(RowUploadId(id));
         prop_assert_eq!(upload_id(&text), Some(RowUploadId(id)));
         prop_assert_eq!(upload_id(&UploadId(text.0[..cut].to_owned())), None);

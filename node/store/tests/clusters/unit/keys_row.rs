@@ -5,24 +5,24 @@ use std::collections::BTreeMap;
 use trellis_s3api::bucket::Rate;
 use trellis_spec::row::{AccessKey, Blob};
 use trellis_store::keys::Provenance;
-use trellis_store::keys::row::{ENDS, KeyRow, OPERATES, PROVENANCE, RATE};
+use trellis_store::keys::row::{EXPIRY, KeyRow, OPERATOR, PROVENANCE, RATE};
 use trellis_strategies::any_value;
 
 proptest! {
     #[test]
-    fn a_key_comes_back_with_all_that_is_said_of_it(
-        (key, ends_ms, operates, rate) in any_value::<(AccessKey, Option<u64>, bool, Rate)>(),
+    fn key_row_round_trips_with_all_its_fields(
+        (key, expires_ms, is_operator, rate) in any_value::<(AccessKey, Option<u64>, bool, Rate)>(),
         provenance in any_value::<Option<Provenance>>(),
         mut fields in any_value::<BTreeMap<u16, Blob>>(),
     ) {
-        fields.retain(|field, _| ![ENDS, OPERATES, RATE, PROVENANCE].contains(field));
-        let mut row = KeyRow { key, ends_ms, operates, rate, provenance: provenance.unwrap_or_default(), fields };
+        fields.retain(|field, _| ![EXPIRY, OPERATOR, RATE, PROVENANCE].contains(field));
+        let mut row = KeyRow { key, expires_ms, is_operator, rate, provenance: provenance.unwrap_or_default(), fields };
         if row.exceeds_child() {
             row.provenance.parent = None;
         }
         let written = row.clone().write();
         prop_assert_eq!(KeyRow::read(&written), Some(row.clone()));
-        let is_plain = row.ends_ms.is_none() && !operates && rate == Rate::default() && row.fields.is_empty();
+        let is_plain = row.expires_ms.is_none() && !is_operator && rate == Rate::default() && row.fields.is_empty();
         prop_assert_eq!(written.extended().is_none(), is_plain && row.provenance == Provenance::default());
     }
 

@@ -7,7 +7,7 @@ use trellis_strategies::any_value;
 
 proptest! {
     #[test]
-    fn a_wrapped_secret_opens_for_its_own_key_and_cluster_only(
+    fn wrapped_secret_is_decrypted_only_for_its_own_key_and_cluster(
         (id, secret) in any_value::<(String, String)>(),
         cut in any::<usize>(),
     ) {

@@ -1,6 +1,6 @@
 //! Unit tests of the store.
 
-mod body_blocks_out;
+mod body_download;
 mod buckets_row;
 mod common_ids;
 mod keys_row;

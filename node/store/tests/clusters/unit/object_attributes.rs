@@ -4,13 +4,14 @@ use proptest::prelude::{prop_assert_eq, proptest};
 use trellis_s3api::checksum::{Algorithm, Checksum, ChecksumKind, ObjectChecksum};
 use trellis_s3api::object::Metadata;
 use trellis_store::object::attributes::{
-    Headers, agreement, checksum, checksums, from_checksums, put_agreement, put_checksum, to_headers, to_metadata,
+    Headers, checksum, checksums, from_checksums, put_checksum, put_upload_checksum, to_headers, to_metadata,
+    upload_checksum,
 };
 use trellis_strategies::any_value;
 
 proptest! {
     #[test]
-    fn metadata_and_a_checksum_come_back(
+    fn metadata_and_checksum_round_trip(
         metadata in any_value::<Metadata>(),
         sum in any_value::<Option<ObjectChecksum>>(),
     ) {
@@ -21,16 +22,16 @@ proptest! {
     }
 
     #[test]
-    fn checksums_come_back(mut sums in any_value::<Vec<Checksum>>()) {
+    fn checksums_round_trip(mut sums in any_value::<Vec<Checksum>>()) {
         sums.sort();
         sums.dedup_by_key(|sum| sum.algorithm());
         prop_assert_eq!(checksums(&from_checksums(&sums)), sums);
     }
 
     #[test]
-    fn an_agreement_comes_back(agreed in any_value::<Option<(Algorithm, ChecksumKind)>>()) {
+    fn upload_checksum_round_trips(chosen in any_value::<Option<(Algorithm, ChecksumKind)>>()) {
         let mut headers = Headers::new();
-        put_agreement(&mut headers, agreed);
-        prop_assert_eq!(agreement(&headers), agreed);
+        put_upload_checksum(&mut headers, chosen);
+        prop_assert_eq!(upload_checksum(&headers), chosen);
     }
 }

@@ -1,32 +1,35 @@
 //! Tests of `uploads::idle`.
 
 use trellis_cluster::Limits;
-use trellis_store::uploads::idle::Periods;
+use trellis_store::uploads::idle::IdlePeriods;
 
 const DAY_US: u64 = 24 * 3600 * 1_000_000;
 
 #[test]
-fn an_upload_ends_when_nothing_was_written_for_long_and_nothing_can_be_on_its_way() {
-    let periods = Periods::of(&Limits::default()).unwrap();
+fn upload_expires_only_if_it_is_idle_and_no_part_can_be_in_flight() {
+    let periods = IdlePeriods::of(&Limits::default()).unwrap();
     let now = 100 * DAY_US;
-    assert!(periods.are_over(now, now - 7 * DAY_US - 1, 0));
-    assert!(!periods.are_over(now, now - 7 * DAY_US, 0), "not idle yet");
-    assert!(!periods.are_over(now, now - 30 * DAY_US, now - DAY_US), "a part is new");
-    assert!(!periods.are_over(now, now + DAY_US, 0), "a clock that was put back");
-    // A part that began just before it had to write the row again may take a day.
+    assert!(periods.has_expired(now, now - 7 * DAY_US - 1, 0));
+    assert!(!periods.has_expired(now, now - 7 * DAY_US, 0), "not idle yet");
+    assert!(
+        !periods.has_expired(now, now - 30 * DAY_US, now - DAY_US),
+        "a part is new"
+    );
+    assert!(!periods.has_expired(now, now + DAY_US, 0), "the clock was set back");
+    // A part that started just before the row needed renewal can be in flight for a day.
     let hour = Limits {
         upload_idle_s: 3600,
         ..Limits::default()
     };
-    let periods = Periods::of(&hour).unwrap();
-    assert!(!periods.are_over(now, now - DAY_US, 0) && periods.are_over(now, now - 2 * DAY_US, 0));
+    let periods = IdlePeriods::of(&hour).unwrap();
+    assert!(!periods.has_expired(now, now - DAY_US, 0) && periods.has_expired(now, now - 2 * DAY_US, 0));
 }
 
 #[test]
-fn nothing_ends_by_itself_where_that_is_switched_off() {
+fn zero_idle_timeout_disables_expiry() {
     let off = Limits {
         upload_idle_s: 0,
         ..Limits::default()
     };
-    assert_eq!(Periods::of(&off), None);
+    assert_eq!(IdlePeriods::of(&off), None);
 }

@@ -1,4 +1,4 @@
-//! K2V items on whole nodes: reads and writes, ranges, the index, quotas and the deletion of buckets.
+//! K2V items on complete nodes: reads and writes, ranges, the index, quotas and the deletion of buckets.
 
 mod polls;
 mod repairs;
@@ -9,14 +9,14 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use trellis_link::PeerId;
 use trellis_link::simulated::Faults;
-use trellis_s3api::error::{Exceeded, StoreError};
+use trellis_s3api::error::{ExceededQuota, StoreError};
 use trellis_s3api::settings::quota::Quota;
 use trellis_s3api::store::ObjectStore;
 use trellis_s3api::store::items::{
     ITEM_VALUE_MAX_BYTES, Item, ItemKey, ItemStore, ItemWrite, KeyRange, PartitionCounts, PolledItem,
 };
 
-use super::{Simulation, Sites};
+use super::{Cluster, Simulation};
 use crate::fixtures::origin;
 
 /// The partition key of most items.
@@ -44,9 +44,9 @@ fn texts(item: &Item) -> Vec<&str> {
     (item.values.iter().map(|value| value.as_deref().map_or("-", text))).collect()
 }
 
-impl Sites {
+impl Cluster {
     async fn write_items(&self, at: usize, writes: Vec<ItemWrite>) -> Result<(), StoreError> {
-        self.sites[at].store.write_items(&self.bucket, writes).await
+        self.nodes[at].store.write_items(&self.bucket, writes).await
     }
 
     async fn write_item(&self, at: usize, sort: &str, token: Option<&str>, value: Option<&str>) {
@@ -55,7 +55,7 @@ impl Sites {
     }
 
     async fn read_item(&self, at: usize, sort: &str) -> Option<Item> {
-        let (store, key) = (&self.sites[at].store, item_key(INBOX, sort));
+        let (store, key) = (&self.nodes[at].store, item_key(INBOX, sort));
         store.read_item(&self.bucket, &key).await.unwrap()
     }
 
@@ -68,7 +68,7 @@ impl Sites {
     async fn sort_keys(&self, at: usize, mut range: KeyRange, limit: usize) -> Vec<String> {
         let mut keys = Vec::new();
         loop {
-            let page = self.sites[at].store.read_items(&self.bucket, INBOX, &range, limit);
+            let page = self.nodes[at].store.read_items(&self.bucket, INBOX, &range, limit);
             let page = page.await.unwrap();
             assert!(page.entries.len() <= limit);
             keys.extend(page.entries.into_iter().map(|(key, _)| key));
@@ -83,7 +83,7 @@ impl Sites {
         let (mut all, mut range) = (Vec::new(), KeyRange::default());
         range.reverse = reverse;
         loop {
-            let page = self.sites[at]
+            let page = self.nodes[at]
                 .store
                 .read_index(&self.bucket, &range, limit)
                 .await
@@ -97,12 +97,12 @@ impl Sites {
         }
     }
 
-    /// Cuts all links of a node.
-    fn isolate_site(&self, at: usize) {
-        let peer = |site: &super::Site| PeerId(site.member.key);
-        for other in self.sites.iter().map(peer) {
-            self.world.network.cut(peer(&self.sites[at]), other);
-            self.world.network.cut(other, peer(&self.sites[at]));
+    /// Disconnects a node from all others.
+    fn isolate(&self, at: usize) {
+        let peer = |node: &super::Node| PeerId(node.member.key);
+        for other in self.nodes.iter().map(peer) {
+            self.world.network.cut(peer(&self.nodes[at]), other);
+            self.world.network.cut(other, peer(&self.nodes[at]));
         }
     }
 }
@@ -110,7 +110,7 @@ impl Sites {
 #[test]
 fn a_write_replaces_exactly_the_values_of_its_token() {
     Simulation::run(1, |simulation| async move {
-        let three = Sites::three(&simulation).await;
+        let three = Cluster::three(&simulation).await;
         assert_eq!(three.read_item(1, "k").await, None);
         three.write_item(0, "k", None, Some("A")).await;
         let first = three.read_item(1, "k").await.unwrap().token;
@@ -137,7 +137,7 @@ fn a_write_replaces_exactly_the_values_of_its_token() {
 #[test]
 fn a_batch_with_a_malformed_token_writes_nothing() {
     Simulation::run(2, |simulation| async move {
-        let three = Sites::three(&simulation).await;
+        let three = Cluster::three(&simulation).await;
         let writes = [("a", None), ("b", Some("AAAAAAAAAAA"))];
         let writes = writes.map(|(sort, token)| write_of(item_key(INBOX, sort), token, Some("x")));
         let written = three.write_items(0, writes.to_vec()).await;
@@ -149,9 +149,9 @@ fn a_batch_with_a_malformed_token_writes_nothing() {
 #[test]
 fn a_token_of_another_item_replaces_nothing() {
     Simulation::run(3, |simulation| async move {
-        let three = Sites::three(&simulation).await;
+        let three = Cluster::three(&simulation).await;
         for number in 0..20 {
-            let (store, other) = (&three.sites[0].store, item_key(&format!("other-{number}"), "k"));
+            let (store, other) = (&three.nodes[0].store, item_key(&format!("other-{number}"), "k"));
             three
                 .write_items(0, vec![write_of(other.clone(), None, Some("x"))])
                 .await
@@ -166,7 +166,7 @@ fn a_token_of_another_item_replaces_nothing() {
 #[test]
 fn writes_reads_and_pages_take_one_round_trip_from_any_node() {
     Simulation::run(4, |simulation| async move {
-        let four = Sites::start(&simulation, 4, 3).await;
+        let four = Cluster::start(&simulation, 4, 3).await;
         for at in 0..4 {
             four.write_item(at, "warm", None, Some("x")).await;
         }
@@ -191,7 +191,7 @@ fn writes_reads_and_pages_take_one_round_trip_from_any_node() {
 #[test]
 fn ranges_are_paged_in_both_directions_while_a_replica_is_behind() {
     Simulation::run(5, |simulation| async move {
-        let three = Sites::three(&simulation).await;
+        let three = Cluster::three(&simulation).await;
         let keys: Vec<String> = (0..40)
             .map(|number| format!("{}{number:02}", ["a", "é"][number / 20]))
             .collect();
@@ -201,11 +201,11 @@ fn ranges_are_paged_in_both_directions_while_a_replica_is_behind() {
                 .collect()
         };
         three.write_items(0, writes(0)).await.unwrap();
-        three.isolate_site(2);
+        three.isolate(2);
         three.write_items(0, writes(1)).await.unwrap();
         simulation.sleep(4 * SECOND).await;
         three.world.network.heal();
-        three.sites[0].node.crash();
+        three.nodes[0].process.crash();
         let range = |prefix: &str, end: Option<&str>, reverse| KeyRange {
             prefix: prefix.to_owned(),
             start: None,
@@ -232,21 +232,21 @@ fn ranges_are_paged_in_both_directions_while_a_replica_is_behind() {
 #[test]
 fn the_index_and_the_usage_count_live_values_even_if_replicas_differ() {
     Simulation::run(6, |simulation| async move {
-        let three = Sites::three(&simulation).await;
+        let three = Cluster::three(&simulation).await;
         let others = (0..60).map(|number| write_of(item_key(&format!("p{number:02}"), "k"), None, Some("abc")));
         three.write_items(0, others.collect()).await.unwrap();
         three.write_item(0, "deleted", None, Some("x")).await;
-        three.isolate_site(2);
+        three.isolate(2);
         three.replace_item(0, "deleted", None).await;
         for (sort, value) in [("one", "12345"), ("one", "12345"), ("two", "1"), ("two", "22")] {
             three.write_item(1, sort, None, Some(value)).await;
         }
-        let usage = three.sites[1].store.usage(std::slice::from_ref(&three.bucket)).await;
+        let usage = three.nodes[1].store.usage(std::slice::from_ref(&three.bucket)).await;
         let usage = usage[&three.bucket.id];
         assert_eq!((usage.objects, usage.bytes, usage.is_exact), (62, 188, true));
         simulation.sleep(4 * SECOND).await;
         three.world.network.heal();
-        three.sites[0].node.crash();
+        three.nodes[0].process.crash();
         let mut index = three.item_index(2, false, 25).await;
         let inbox = PartitionCounts {
             entries: 2,
@@ -264,7 +264,7 @@ fn the_index_and_the_usage_count_live_values_even_if_replicas_differ() {
 #[test]
 fn large_values_are_read_through_any_node_and_an_item_has_a_size_limit() {
     Simulation::run(7, |simulation| async move {
-        let four = Sites::start(&simulation, 4, 3).await;
+        let four = Cluster::start(&simulation, 4, 3).await;
         let write = |letter: &str| {
             let value = letter.repeat(ITEM_VALUE_MAX_BYTES);
             four.write_items(3, vec![write_of(item_key(INBOX, "k"), None, Some(&value))])
@@ -274,7 +274,7 @@ fn large_values_are_read_through_any_node_and_an_item_has_a_size_limit() {
         simulation.sleep(SECOND).await;
         assert!(matches!(write("c").await, Err(StoreError::InvalidRequest(_))));
         // A replica that does not respond could have stored the value.
-        four.sites[2].node.crash();
+        four.nodes[2].process.crash();
         assert!(matches!(write("c").await, Err(StoreError::Unavailable(_))));
         assert_eq!(four.read_item(3, "k").await.unwrap().values.len(), 2);
         assert_eq!(four.sort_keys(3, KeyRange::default(), 10).await, ["k"]);
@@ -286,9 +286,9 @@ fn large_values_are_read_through_any_node_and_an_item_has_a_size_limit() {
 #[test]
 fn a_full_bucket_accepts_only_writes_that_do_not_grow_it() {
     Simulation::run(8, |simulation| async move {
-        let three = Sites::three(&simulation).await;
+        let three = Cluster::three(&simulation).await;
         let (objects, bytes) = (Some(3), Some(10));
-        three.sites[0]
+        three.nodes[0]
             .store
             .set_quota(&three.bucket, &Quota { objects, bytes })
             .await
@@ -298,9 +298,9 @@ fn a_full_bucket_accepts_only_writes_that_do_not_grow_it() {
             |sort: String, value| three.write_items(0, vec![write_of(item_key(INBOX, &sort), None, Some(value))]);
         let results = join_all((0..5).map(|number| insert(number.to_string(), "123"))).await;
         assert_eq!(results.iter().filter(|result| result.is_ok()).count(), 2);
-        assert!(results.contains(&Err(Exceeded::Objects(3).into())));
+        assert!(results.contains(&Err(ExceededQuota::Objects(3).into())));
         let sort = three.sort_keys(0, KeyRange::default(), 10).await.remove(0);
-        assert_eq!(insert(sort.clone(), "1").await, Err(Exceeded::Bytes(10).into()));
+        assert_eq!(insert(sort.clone(), "1").await, Err(ExceededQuota::Bytes(10).into()));
         three.replace_item(0, &sort, Some("abc")).await;
         assert!(three.put(0, "another", &Bytes::new()).await.is_err());
         three.replace_item(0, &sort, None).await;
@@ -311,9 +311,9 @@ fn a_full_bucket_accepts_only_writes_that_do_not_grow_it() {
 #[test]
 fn writes_with_the_same_token_cannot_exceed_a_quota_together() {
     Simulation::run(11, |simulation| async move {
-        let three = Sites::three(&simulation).await;
+        let three = Cluster::three(&simulation).await;
         let (objects, bytes) = (None, Some(5));
-        three.sites[0]
+        three.nodes[0]
             .store
             .set_quota(&three.bucket, &Quota { objects, bytes })
             .await
@@ -323,7 +323,7 @@ fn writes_with_the_same_token_cannot_exceed_a_quota_together() {
         let writes = ["aaaa", "bbbb", "cccc"].map(|value| write_of(item_key(INBOX, "k"), Some(&token), Some(value)));
         assert_eq!(
             three.write_items(0, writes.to_vec()).await,
-            Err(Exceeded::Bytes(5).into())
+            Err(ExceededQuota::Bytes(5).into())
         );
         let results = join_all(writes.map(|write| three.write_items(0, vec![write]))).await;
         assert_eq!(results.iter().filter(|result| result.is_ok()).count(), 1);
@@ -333,14 +333,14 @@ fn writes_with_the_same_token_cannot_exceed_a_quota_together() {
 #[test]
 fn only_live_values_prevent_the_deletion_of_a_bucket() {
     Simulation::run(9, |simulation| async move {
-        let three = Sites::three(&simulation).await;
-        let delete = async |at: usize| three.sites[at].store.delete_bucket(&origin(), &three.bucket).await;
+        let three = Cluster::three(&simulation).await;
+        let delete = async |at: usize| three.nodes[at].store.delete_bucket(&origin(), &three.bucket).await;
         three.write_item(0, "k", None, Some("x")).await;
         assert_eq!(delete(1).await, Err(StoreError::BucketNotEmpty));
         three.replace_item(2, "k", Some("y")).await;
         three.replace_item(2, "k", None).await;
         delete(1).await.unwrap();
-        let (stale, key) = (&three.sites[0].store, item_key(INBOX, "k"));
+        let (stale, key) = (&three.nodes[0].store, item_key(INBOX, "k"));
         for value in [Some("z"), None] {
             let written = three.write_items(0, vec![write_of(key.clone(), None, value)]).await;
             assert_eq!(written, Err(StoreError::NoSuchBucket));
@@ -358,7 +358,7 @@ fn only_live_values_prevent_the_deletion_of_a_bucket() {
 fn a_write_and_a_deletion_of_its_bucket_never_both_succeed() {
     let race = |seed: u64| {
         Simulation::run(seed, |simulation| async move {
-            let three = Sites::three(&simulation).await;
+            let three = Cluster::three(&simulation).await;
             if seed.is_multiple_of(2) {
                 three.write_item(0, "earlier", None, None).await;
             }
@@ -371,7 +371,7 @@ fn a_write_and_a_deletion_of_its_bucket_never_both_succeed() {
             };
             let deletion = async {
                 after(20).await;
-                three.sites[1].store.delete_bucket(&origin(), &three.bucket).await
+                three.nodes[1].store.delete_bucket(&origin(), &three.bucket).await
             };
             let (written, deleted) = tokio::join!(write, deletion);
             (written.is_ok(), deleted.is_ok())
@@ -388,11 +388,11 @@ fn a_write_and_a_deletion_of_its_bucket_never_both_succeed() {
 #[test]
 fn requests_fail_without_a_quorum() {
     Simulation::run(10, |simulation| async move {
-        let three = Sites::three(&simulation).await;
+        let three = Cluster::three(&simulation).await;
         three.write_item(0, "k", None, Some("x")).await;
         let token = three.read_item(0, "k").await.unwrap().token;
-        three.isolate_site(0);
-        let (store, key, start) = (&three.sites[0].store, item_key(INBOX, "k"), simulation.now());
+        three.isolate(0);
+        let (store, key, start) = (&three.nodes[0].store, item_key(INBOX, "k"), simulation.now());
         let polled: Result<PolledItem, _> = store.poll_item(&three.bucket, &key, &token, 600 * SECOND).await;
         assert!(matches!(polled, Err(StoreError::Unavailable(_))) && simulation.now() - start < 10 * SECOND);
         assert!(matches!(

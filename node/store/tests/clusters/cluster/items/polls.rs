@@ -6,15 +6,15 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use trellis_s3api::store::items::{ItemStore, KeyRange, PolledItem};
 
-use super::{INBOX, SECOND, Simulation, Sites, item_key, texts, write_of};
+use super::{Cluster, INBOX, SECOND, Simulation, item_key, texts, write_of};
 
 const LONG: Duration = Duration::from_secs(600);
 
-impl Sites {
+impl Cluster {
     /// Starts to poll an item that exists, with the token of its current values.
     async fn start_poll(&self, at: usize, sort: &str, timeout: Duration) -> impl Future<Output = PolledItem> + use<> {
         let token = self.read_item(at, sort).await.unwrap().token;
-        let (store, bucket, key) = (self.sites[at].store.clone(), self.bucket.clone(), item_key(INBOX, sort));
+        let (store, bucket, key) = (self.nodes[at].store.clone(), self.bucket.clone(), item_key(INBOX, sort));
         async move { store.poll_item(&bucket, &key, &token, timeout).await.unwrap() }
     }
 }
@@ -30,7 +30,7 @@ fn assert_changed(polled: &PolledItem, value: &str) {
 #[test]
 fn a_poll_returns_promptly_after_a_change_and_otherwise_at_its_timeout() {
     Simulation::run(1, |simulation| async move {
-        let four = Sites::start(&simulation, 4, 3).await;
+        let four = Cluster::start(&simulation, 4, 3).await;
         four.write_item(0, "k", None, Some("first")).await;
         for at in [0, 3] {
             let start = simulation.now();
@@ -56,10 +56,10 @@ fn a_poll_returns_promptly_after_a_change_and_otherwise_at_its_timeout() {
 #[test]
 fn more_polls_can_wait_than_a_link_serves_requests() {
     Simulation::run(2, |simulation| async move {
-        let four = Sites::start(&simulation, 4, 3).await;
+        let four = Cluster::start(&simulation, 4, 3).await;
         four.write_item(0, "k", None, Some("first")).await;
         let (token, key) = (four.read_item(3, "k").await.unwrap().token, item_key(INBOX, "k"));
-        let polls = (0..1_000).map(|_| four.sites[3].store.poll_item(&four.bucket, &key, &token, LONG));
+        let polls = (0..1_000).map(|_| four.nodes[3].store.poll_item(&four.bucket, &key, &token, LONG));
         let (polled, ()) = tokio::join!(join_all(polls), async {
             simulation.sleep(10 * SECOND).await;
             four.replace_item(3, "k", Some("next")).await;
@@ -73,13 +73,13 @@ fn more_polls_can_wait_than_a_link_serves_requests() {
 #[test]
 fn a_poll_survives_the_restart_of_every_replica() {
     Simulation::run(3, |simulation| async move {
-        let mut four = Sites::start(&simulation, 4, 3).await;
+        let mut four = Cluster::start(&simulation, 4, 3).await;
         four.write_item(0, "k", None, Some("first")).await;
         let poll = four.start_poll(3, "k", LONG).await;
         let (polled, written_at) = tokio::join!(poll, async {
             for at in 0..3 {
                 simulation.sleep(15 * SECOND).await;
-                four.restart(at, four.sites[at].left.rows.clone());
+                four.restart(at, four.nodes[at].durable.rows.clone());
             }
             simulation.sleep(15 * SECOND).await;
             four.replace_item(1, "k", Some("next")).await;
@@ -93,7 +93,7 @@ fn a_poll_survives_the_restart_of_every_replica() {
 #[test]
 fn a_poll_follows_its_item_to_new_replicas() {
     Simulation::run(4, |simulation| async move {
-        let seven = Sites::start(&simulation, 7, 3).await;
+        let seven = Cluster::start(&simulation, 7, 3).await;
         seven.write_item(0, "k", None, Some("first")).await;
         let (polled, written_at) = tokio::join!(seven.start_poll(6, "k", LONG).await, async {
             simulation.sleep(SECOND).await;
@@ -110,13 +110,13 @@ fn a_poll_follows_its_item_to_new_replicas() {
 #[test]
 fn a_loop_of_range_polls_sees_every_write_in_its_range() {
     Simulation::run(5, |simulation| async move {
-        let four = Sites::start(&simulation, 4, 3).await;
+        let four = Cluster::start(&simulation, 4, 3).await;
         let range = KeyRange {
             prefix: "in-".to_owned(),
             ..KeyRange::default()
         };
         let poll = async |marker: Option<&str>| {
-            let polled = four.sites[3]
+            let polled = four.nodes[3]
                 .store
                 .poll_range(&four.bucket, INBOX, &range, marker, 5 * SECOND);
             polled.await.unwrap()

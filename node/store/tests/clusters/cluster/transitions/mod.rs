@@ -1,11 +1,11 @@
-//! What becomes of objects while layouts follow each other.
+//! Objects stay available and intact during layout transitions.
 
+mod bandwidth;
 mod forces;
 mod left_out;
 mod losses;
-mod pace;
+mod remaining_owners;
 mod stale_values;
-mod staying;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,31 +14,31 @@ use std::time::Duration;
 use bytes::Bytes;
 use trellis_cluster::common::keyspace::PartitionEpoch;
 use trellis_cluster::trace::Recorder;
-use trellis_cluster::{Amount, Elected, Layouts, Limits, Worker};
+use trellis_cluster::{Amount, ElectionResult, Layouts, Limits, Worker};
 use trellis_s3api::error::StoreError;
 use trellis_spec::layout::{
-    Announcement, Knowledge, Layout, LayoutVersion, Partition, Tiding, Wanted, barred, successor,
+    Announcement, Knowledge, Layout, LayoutRequirements, LayoutUpdate, LayoutVersion, Partition, barred, successor,
 };
 use trellis_spec::peer::Peer;
 use trellis_spec::trace::Record;
 use trellis_storage::{BlockName, Flush, MemoryDisk, MemoryRows};
 
-use super::{INLINE_MAX_BYTES, Simulation, Sites};
+use super::{Cluster, INLINE_MAX_BYTES, Simulation};
 
-/// Objects of one client.
+/// The number of keys per client.
 const KEYS: usize = 6;
-/// As long as a transition of these few objects may take with a node down.
+/// The timeout for a transition of these few objects, even with a node down.
 const LONG: Duration = Duration::from_secs(300);
 
-impl Sites {
-    /// The layout after the newest one that a node knows, with these nodes (by number) for every partition.
+impl Cluster {
+    /// The successor of a node's newest layout, in which these nodes (numbered from 1) own every partition.
     pub(crate) fn next(&self, at: usize, owners: &[u16]) -> Layout {
-        let known = self.sites[at].coordinator.layouts().now();
+        let known = self.nodes[at].coordinator.layouts().now();
         let newest = known.peer.knowledge.newest().unwrap();
         let mut members = self.world.members.clone();
         members.sort_by_key(|member| member.id);
         let place = |number: &u16| {
-            let id = self.sites[usize::from(*number) - 1].member.id;
+            let id = self.nodes[usize::from(*number) - 1].member.id;
             u16::try_from(members.iter().position(|member| member.id == id).unwrap()).unwrap()
         };
         let mut places: Vec<u16> = owners.iter().map(place).collect();
@@ -55,61 +55,61 @@ impl Sites {
 
     /// Elects a layout with these owners.
     pub(crate) async fn change(&self, at: usize, owners: &[u16]) {
-        let elected = self.sites[at].coordinator.elect(self.next(at, owners)).await;
-        assert_eq!(elected.unwrap(), Elected::Won);
+        let elected = self.nodes[at].coordinator.elect(self.next(at, owners)).await;
+        assert_eq!(elected.unwrap(), ElectionResult::Won);
     }
 
-    /// Elects the best layout for these nodes, by number, without those that have been away for long.
+    /// Elects the optimal layout for these nodes (numbered from 1), leaving out those that have been absent for long.
     pub(super) async fn change_members(&self, at: usize, nodes: &[u16]) {
-        let known = self.sites[at].coordinator.layouts().now();
+        let known = self.nodes[at].coordinator.layouts().now();
         let knowledge = &known.peer.knowledge;
         let newest = knowledge.newest().unwrap();
         let members = nodes
             .iter()
-            .map(|number| self.sites[usize::from(*number) - 1].member.clone());
-        let wanted = Wanted {
+            .map(|number| self.nodes[usize::from(*number) - 1].member.clone());
+        let wanted = LayoutRequirements {
             members: members.collect(),
             ..newest.wanted()
         };
-        let away = self.sites[at].coordinator.long_away();
+        let away = self.nodes[at].coordinator.long_away();
         let wanted = wanted.without(|node| away.contains(&node));
         let barred = barred(knowledge, |partition| knowledge.view(partition).lo);
-        let elected = self.sites[at]
+        let elected = self.nodes[at]
             .coordinator
             .elect(successor(newest, wanted, barred).unwrap());
-        assert_eq!(elected.await.unwrap(), Elected::Won);
+        assert_eq!(elected.await.unwrap(), ElectionResult::Won);
     }
 
     /// Waits until the newest layout of a node is the only active one at all nodes that are up.
     pub(crate) async fn until_moved(&self, simulation: &Simulation, at: usize) {
-        let newest = self.sites[at].coordinator.layouts().now().newest();
-        let is_moved = |site: &super::Site| {
-            let known = site.coordinator.layouts().now();
+        let newest = self.nodes[at].coordinator.layouts().now().newest();
+        let is_moved = |node: &super::Node| {
+            let known = node.coordinator.layouts().now();
             let layout = known.peer.knowledge.layout(newest);
             layout.is_some_and(|layout| {
                 let mut partitions = layout.partitions();
                 partitions.all(|partition| known.peer.knowledge.view(partition).lo == newest)
             })
         };
-        let began = simulation.now();
-        while !self.sites.iter().filter(|site| site.node.is_up()).all(is_moved) {
-            assert!(simulation.now() - began < LONG, "a transition does not end");
+        let started = simulation.now();
+        while !self.nodes.iter().filter(|node| node.process.is_up()).all(is_moved) {
+            assert!(simulation.now() - started < LONG, "the transition timed out");
             simulation.sleep(Duration::from_millis(100)).await;
         }
     }
 
-    /// Has this node all that its newest layout gives it?
+    /// Whether the node is synced for all partitions of its newest layout.
     pub(crate) fn is_synced(&self, at: usize) -> bool {
-        let known = self.sites[at].coordinator.layouts().now();
+        let known = self.nodes[at].coordinator.layouts().now();
         let newest = known.peer.knowledge.newest().unwrap();
-        let me = self.sites[at].member.id;
+        let me = self.nodes[at].member.id;
         let mut partitions = newest.partitions();
         partitions.all(|partition| known.synced(partition, me) == newest.version)
     }
 
-    /// Partitions of which this node still has rows.
+    /// The number of partition epochs of which this node still has rows.
     fn epochs(&self, at: usize) -> usize {
-        let cells = self.sites[at].coordinator.replica.cells();
+        let cells = self.nodes[at].coordinator.replica.cells();
         let (mut count, mut from) = (0, (0, 0));
         while let Some(epoch) = cells
             .next_epoch(PartitionEpoch {
@@ -125,18 +125,18 @@ impl Sites {
     }
 }
 
-/// One client that writes objects of its own, and reads back what it was told is there.
+/// Runs a client that writes its own keys and reads each write back. Returns their final contents.
 pub(crate) async fn client(
-    sites: &Sites,
+    cluster: &Cluster,
     simulation: &Simulation,
-    who: usize,
+    client_id: usize,
     rounds: usize,
 ) -> BTreeMap<String, Option<Bytes>> {
-    let mut there: BTreeMap<String, Option<Bytes>> = BTreeMap::new();
+    let mut contents: BTreeMap<String, Option<Bytes>> = BTreeMap::new();
     for round in 0..rounds {
-        let name = format!("{who}-{}", round % KEYS);
-        let up: Vec<usize> = (0..sites.sites.len())
-            .filter(|at| sites.sites[*at].node.is_up())
+        let name = format!("{client_id}-{}", round % KEYS);
+        let up: Vec<usize> = (0..cluster.nodes.len())
+            .filter(|at| cluster.nodes[*at].process.is_up())
             .collect();
         let at = || up[usize::try_from(simulation.draw(up.len() as u64 - 1)).unwrap()];
         let size = if round % 3 == 0 {
@@ -146,22 +146,22 @@ pub(crate) async fn client(
         };
         let body = Bytes::from(vec![u8::try_from(round % 251).unwrap(); size]);
         let wrote = if round % 5 == 4 {
-            sites.delete(at(), &name).await.map(|()| None)
+            cluster.delete(at(), &name).await.map(|()| None)
         } else {
-            sites.put(at(), &name, &body).await.map(|()| Some(body))
+            cluster.put(at(), &name, &body).await.map(|()| Some(body))
         };
-        // What failed may be there or not.
+        // No write may fail, because its outcome could be unknown.
         match wrote {
-            Ok(now) => drop(there.insert(name.clone(), now)),
-            Err(error) => panic!("{who} {round}: {error}"),
+            Ok(now) => drop(contents.insert(name.clone(), now)),
+            Err(error) => panic!("{client_id} {round}: {error}"),
         }
-        assert_eq!(read(sites, at(), &name).await, there[&name], "{who} {round}");
+        assert_eq!(read(cluster, at(), &name).await, contents[&name], "{client_id} {round}");
     }
-    there
+    contents
 }
 
-pub(crate) async fn read(sites: &Sites, at: usize, name: &str) -> Option<Bytes> {
-    match sites.get(at, name).await {
+pub(crate) async fn read(cluster: &Cluster, at: usize, name: &str) -> Option<Bytes> {
+    match cluster.get(at, name).await {
         Ok(body) => Some(body),
         Err(StoreError::NoSuchKey) => None,
         Err(error) => panic!("{name}: {error}"),
@@ -169,58 +169,66 @@ pub(crate) async fn read(sites: &Sites, at: usize, name: &str) -> Option<Bytes> 
 }
 
 #[test]
-fn clients_notice_nothing_of_layouts_that_follow_each_other() {
+fn successive_layout_changes_do_not_affect_clients() {
     Simulation::run(11, |simulation| async move {
-        let sites = Sites::start(&simulation, 5, 3).await;
+        let cluster = Cluster::start(&simulation, 5, 3).await;
         let operator = async {
             for owners in [&[2, 3, 4][..], &[3, 4, 5], &[1, 4, 5], &[1, 2, 3, 4, 5], &[1, 2]] {
                 simulation.sleep(Duration::from_millis(300)).await;
-                sites.change(0, owners).await;
-                sites.until_moved(&simulation, 0).await;
+                cluster.change(0, owners).await;
+                cluster.until_moved(&simulation, 0).await;
             }
         };
-        let clients = futures_util::future::join_all((0..4).map(|who| client(&sites, &simulation, who, 120)));
-        let ((), told) = futures_util::future::join(operator, clients).await;
+        let clients =
+            futures_util::future::join_all((0..4).map(|client_id| client(&cluster, &simulation, client_id, 120)));
+        let ((), expected) = futures_util::future::join(operator, clients).await;
         simulation.sleep(Duration::from_secs(5)).await;
-        for (name, body) in told.into_iter().flatten() {
+        for (name, body) in expected.into_iter().flatten() {
             for at in 0..5 {
-                assert_eq!(read(&sites, at, &name).await, body, "{name} at {at}");
+                assert_eq!(read(&cluster, at, &name).await, body, "{name} at {at}");
             }
         }
-        assert_eq!([2, 3, 4].map(|at| sites.epochs(at)), [0; 3], "who left holds nothing");
+        assert_eq!(
+            [2, 3, 4].map(|at| cluster.epochs(at)),
+            [0; 3],
+            "former owners have no rows"
+        );
     });
 }
 
 #[test]
-fn what_a_new_node_copies_is_known_before_it_is_decided() {
+fn census_predicts_the_amount_that_a_new_node_copies() {
     Simulation::run(18, |simulation| async move {
-        let sites = Sites::start(&simulation, 4, 3).await;
+        let cluster = Cluster::start(&simulation, 4, 3).await;
         let (small, large) = (Bytes::from(vec![1; 1_000]), Bytes::from(vec![7; INLINE_MAX_BYTES + 1]));
-        // The copies were compared, and so counted, before the objects came, and one replica is away.
+        // The replicas were last counted before the objects were written, and one replica is then offline.
         simulation.sleep(Duration::from_secs(10)).await;
         for number in 0..10 {
-            sites.put(0, &format!("small {number}"), &small).await.unwrap();
+            cluster.put(0, &format!("small {number}"), &small).await.unwrap();
         }
-        sites.put(1, "large", &large).await.unwrap();
+        cluster.put(1, "large", &large).await.unwrap();
         // The last writes reach all replicas before one of them fails.
         simulation.sleep(Duration::from_secs(1)).await;
-        sites.sites[2].node.crash();
-        let known = sites.sites[0].coordinator.layouts().now();
+        cluster.nodes[2].process.crash();
+        let known = cluster.nodes[0].coordinator.layouts().now();
         let all: Vec<Partition> = known.peer.knowledge.newest().unwrap().partitions().collect();
-        let counts = sites.sites[0].coordinator.census(all.clone()).await;
+        let counts = cluster.nodes[0].coordinator.census(all.clone()).await;
         assert_eq!(counts.len(), all.len());
-        let told: Amount = counts.values().map(|count| count.amount).sum();
-        assert!(told.blocks == 1 && told.bytes > 10_000 + large.len() as u64, "{told:?}");
-        sites.change(0, &[1, 2, 4]).await;
-        while !sites.has(&all) {
+        let expected: Amount = counts.values().map(|count| count.amount).sum();
+        assert!(
+            expected.blocks == 1 && expected.bytes > 10_000 + large.len() as u64,
+            "{expected:?}"
+        );
+        cluster.change(0, &[1, 2, 4]).await;
+        while !cluster.has(&all) {
             simulation.sleep(Duration::from_millis(100)).await;
         }
-        let workers = sites.sites[3].coordinator.workers();
+        let workers = cluster.nodes[3].coordinator.workers();
         let copied = workers
             .iter()
             .find(|report| report.worker == Worker::Migration)
             .unwrap();
-        assert_eq!(copied.done, told);
+        assert_eq!(copied.done, expected);
     });
 }
 
@@ -228,159 +236,163 @@ fn what_a_new_node_copies_is_known_before_it_is_decided() {
 fn a_layout_is_followed_by_a_comparison_though_syncs_were_interrupted() {
     for seed in 0..4 {
         Simulation::run(seed, |simulation| async move {
-            let sites = Sites::start(&simulation, 4, 3).await;
-            client(&sites, &simulation, 0, 10).await;
-            sites.change(0, &[2, 3, 4]).await;
-            sites.until_moved(&simulation, 0).await;
-            // Much sooner than copies are compared anyway.
+            let cluster = Cluster::start(&simulation, 4, 3).await;
+            client(&cluster, &simulation, 0, 10).await;
+            cluster.change(0, &[2, 3, 4]).await;
+            cluster.until_moved(&simulation, 0).await;
+            // Much shorter than the interval of routine comparisons.
             simulation.sleep(Duration::from_secs(15)).await;
-            let told = sites.sites[0].coordinator.redundancy().await;
-            assert!(told.full_until_us.is_some(), "{seed}: {:?}", told.lacks);
+            let expected = cluster.nodes[0].coordinator.redundancy().await;
+            assert!(expected.full_until_us.is_some(), "{seed}: {:?}", expected.lacks);
         });
     }
 }
 
 #[test]
-fn a_dead_node_is_replaced_and_comes_back_without_its_rows() {
+fn replaced_node_deletes_its_rows_when_it_returns() {
     Simulation::run(12, |simulation| async move {
-        let mut sites = Sites::start(&simulation, 4, 3).await;
-        let told = client(&sites, &simulation, 0, 30).await;
-        sites.sites[2].node.crash();
-        sites.change(0, &[1, 2, 4]).await;
-        sites.until_moved(&simulation, 0).await;
-        let more = client(&sites, &simulation, 1, 30).await;
-        let rows = sites.sites[2].left.rows.clone();
-        sites.restart(2, rows);
+        let mut cluster = Cluster::start(&simulation, 4, 3).await;
+        let expected = client(&cluster, &simulation, 0, 30).await;
+        cluster.nodes[2].process.crash();
+        cluster.change(0, &[1, 2, 4]).await;
+        cluster.until_moved(&simulation, 0).await;
+        let more = client(&cluster, &simulation, 1, 30).await;
+        let rows = cluster.nodes[2].durable.rows.clone();
+        cluster.restart(2, rows);
         simulation.sleep(Duration::from_secs(10)).await;
-        assert_eq!(sites.epochs(2), 0, "it forgets what it holds no longer");
-        for (name, body) in told.into_iter().chain(more) {
+        assert_eq!(cluster.epochs(2), 0, "the replaced node deletes its rows");
+        for (name, body) in expected.into_iter().chain(more) {
             for at in 0..4 {
-                assert_eq!(read(&sites, at, &name).await, body, "{name} at {at}");
+                assert_eq!(read(&cluster, at, &name).await, body, "{name} at {at}");
             }
         }
     });
 }
 
 #[test]
-fn of_two_operators_one_wins_and_the_other_is_told() {
+fn one_of_two_concurrent_elections_wins_and_the_loser_learns_the_winner() {
     for seed in 0..200 {
         Simulation::run(seed, |simulation| async move {
-            let sites = Sites::start(&simulation, 5, 3).await;
-            let one = sites.sites[0].coordinator.elect(sites.next(0, &[1, 2, 4]));
-            let other = sites.sites[4].coordinator.elect(sites.next(4, &[2, 3, 5]));
+            let cluster = Cluster::start(&simulation, 5, 3).await;
+            let one = cluster.nodes[0].coordinator.elect(cluster.next(0, &[1, 2, 4]));
+            let other = cluster.nodes[4].coordinator.elect(cluster.next(4, &[2, 3, 5]));
             let (one, other) = futures_util::future::join(one, other).await;
             let (won, lost) = match (one.unwrap(), other.unwrap()) {
-                (Elected::Won, Elected::Lost(winner)) => (0, winner),
-                (Elected::Lost(winner), Elected::Won) => (4, winner),
+                (ElectionResult::Won, ElectionResult::Lost(winner)) => (0, winner),
+                (ElectionResult::Lost(winner), ElectionResult::Won) => (4, winner),
                 both => panic!("{both:?}"),
             };
-            let known = sites.sites[won].coordinator.layouts().now();
+            let known = cluster.nodes[won].coordinator.layouts().now();
             assert_eq!(known.peer.knowledge.newest(), Some(&*lost));
         });
     }
 }
 
 #[test]
-fn what_lies_on_a_disk_that_is_away_is_not_taken_for_never_written() {
+fn sync_waits_for_blocks_on_an_unavailable_disk() {
     Simulation::run(9, |simulation| async move {
-        let sites = Sites::start(&simulation, 2, 1).await;
+        let cluster = Cluster::start(&simulation, 2, 1).await;
         let names: Vec<String> = (0..20).map(|number| format!("object {number}")).collect();
         let body = |name: &str| Bytes::from(name.repeat(INLINE_MAX_BYTES));
         for name in &names {
-            sites.put(0, name, &body(name)).await.unwrap();
+            cluster.put(0, name, &body(name)).await.unwrap();
         }
-        let disk = sites.sites[0].left.blocks.clone();
+        let disk = cluster.nodes[0].durable.blocks.clone();
         assert!(!disk.names().is_empty(), "one replica of some of them is here");
         disk.set_away(true);
-        sites.change(0, &[2]).await;
+        cluster.change(0, &[2]).await;
         simulation.sleep(LONG).await;
-        let known = sites.sites[1].coordinator.layouts().now();
+        let known = cluster.nodes[1].coordinator.layouts().now();
         let newest = known.peer.knowledge.newest().unwrap();
         let is_waited_for = |partition| known.peer.knowledge.view(partition).lo < newest.version;
         assert!(
             newest.block_partitions().any(is_waited_for),
-            "the only copies are not given up"
+            "the only copies are not abandoned"
         );
         assert!(newest.row_partitions().all(|partition| !is_waited_for(partition)));
         disk.set_away(false);
-        sites.until_moved(&simulation, 0).await;
+        cluster.until_moved(&simulation, 0).await;
         for name in &names {
-            assert_eq!(sites.get(1, name).await.unwrap(), body(name));
+            assert_eq!(cluster.get(1, name).await.unwrap(), body(name));
         }
     });
 }
 
 #[test]
-fn what_disks_lost_is_waited_for_while_a_node_that_may_have_it_is_silent() {
+fn sync_waits_for_an_offline_node_that_may_have_a_lost_block() {
     Simulation::run(11, |simulation| async move {
-        let mut sites = Sites::start(&simulation, 4, 3).await;
+        let mut cluster = Cluster::start(&simulation, 4, 3).await;
         let body = Bytes::from(vec![7; INLINE_MAX_BYTES + 1]);
-        sites.put(0, "object", &body).await.unwrap();
+        cluster.put(0, "object", &body).await.unwrap();
         simulation.sleep(Duration::from_secs(1)).await;
-        sites.sites[0].node.crash();
-        for site in &sites.sites[1..3] {
-            assert!(site.left.blocks.lose(BlockName::of(&body)));
+        cluster.nodes[0].process.crash();
+        for node in &cluster.nodes[1..3] {
+            assert!(node.durable.blocks.lose(BlockName::of(&body)));
         }
-        sites.change(1, &[2, 3, 4]).await;
+        cluster.change(1, &[2, 3, 4]).await;
         simulation.sleep(Duration::from_secs(30)).await;
-        let rows = sites.sites[0].left.rows.clone();
-        sites.restart(0, rows);
-        sites.until_moved(&simulation, 1).await;
-        sites.sites[0].node.crash();
-        assert_eq!(sites.get(3, "object").await.unwrap(), body, "it was at one node alone");
+        let rows = cluster.nodes[0].durable.rows.clone();
+        cluster.restart(0, rows);
+        cluster.until_moved(&simulation, 1).await;
+        cluster.nodes[0].process.crash();
+        assert_eq!(
+            cluster.get(3, "object").await.unwrap(),
+            body,
+            "only one node had the block"
+        );
     });
 }
 
 #[test]
-fn partitions_without_a_majority_hold_up_no_others() {
+fn partitions_without_a_majority_do_not_block_others() {
     Simulation::run(13, |simulation| async move {
         let one_at_a_time = Limits {
             sync_parallelism: 1,
             ..Limits::default()
         };
-        let sites = Sites::start_within(&simulation, 6, 3, one_at_a_time).await;
-        sites.change_members(0, &[1, 2, 3, 4, 5, 6]).await;
-        sites.until_moved(&simulation, 0).await;
-        let dead = [4, 5].map(|at: usize| &sites.sites[at]);
-        dead.iter().for_each(|site| site.node.crash());
-        let known = sites.sites[0].coordinator.layouts().now();
+        let cluster = Cluster::start_within(&simulation, 6, 3, one_at_a_time).await;
+        cluster.change_members(0, &[1, 2, 3, 4, 5, 6]).await;
+        cluster.until_moved(&simulation, 0).await;
+        let dead = [4, 5].map(|at: usize| &cluster.nodes[at]);
+        dead.iter().for_each(|node| node.process.crash());
+        let known = cluster.nodes[0].coordinator.layouts().now();
         let before = known.peer.knowledge.newest().unwrap().clone();
-        sites.change_members(0, &[1, 2, 3, 4]).await;
-        let newest = sites.sites[0].coordinator.layouts().now().newest();
+        cluster.change_members(0, &[1, 2, 3, 4]).await;
+        let newest = cluster.nodes[0].coordinator.layouts().now().newest();
         simulation.sleep(Duration::from_secs(30)).await;
-        let is_stuck = |partition| dead.iter().all(|site| before.holds(site.member.id, partition));
+        let is_stuck = |partition| dead.iter().all(|node| before.holds(node.member.id, partition));
         let (stuck, free): (Vec<Partition>, Vec<Partition>) = before.partitions().partition(|at| is_stuck(*at));
         assert!(stuck.len() > 1 && free.len() > 1);
-        for site in &sites.sites[..4] {
-            let known = site.coordinator.layouts().now();
+        for node in &cluster.nodes[..4] {
+            let known = node.coordinator.layouts().now();
             let layout = known.peer.knowledge.newest().unwrap();
             let mut held = free
                 .iter()
-                .filter(|partition| layout.holds(site.member.id, **partition));
-            assert!(held.all(|partition| known.synced(*partition, site.member.id) == newest));
+                .filter(|partition| layout.holds(node.member.id, **partition));
+            assert!(held.all(|partition| known.synced(*partition, node.member.id) == newest));
         }
     });
 }
 
 #[test]
-fn a_source_with_a_disk_away_holds_nobody_up_where_another_has_the_data() {
+fn unavailable_disk_does_not_block_a_sync_if_another_source_has_the_data() {
     Simulation::run(10, |simulation| async move {
-        let sites = Sites::start(&simulation, 4, 3).await;
-        sites.change(0, &[1, 2, 3]).await;
-        sites.until_moved(&simulation, 0).await;
+        let cluster = Cluster::start(&simulation, 4, 3).await;
+        cluster.change(0, &[1, 2, 3]).await;
+        cluster.until_moved(&simulation, 0).await;
         let body = Bytes::from(vec![7; INLINE_MAX_BYTES + 1]);
         for number in 0..10 {
-            sites.put(0, &format!("object {number}"), &body).await.unwrap();
+            cluster.put(0, &format!("object {number}"), &body).await.unwrap();
         }
         simulation.sleep(Duration::from_secs(10)).await;
-        sites.sites[0].left.blocks.set_away(true);
-        sites.sites[2].node.crash();
-        sites.change(1, &[1, 2, 4]).await;
-        let begun = simulation.now();
-        while !sites.is_synced(3) {
+        cluster.nodes[0].durable.blocks.set_away(true);
+        cluster.nodes[2].process.crash();
+        cluster.change(1, &[1, 2, 4]).await;
+        let started = simulation.now();
+        while !cluster.is_synced(3) {
             assert!(
-                simulation.now() - begun < LONG,
-                "one disk and one node hold up what the second node has"
+                simulation.now() - started < LONG,
+                "the sync is blocked although the second node has the data"
             );
             simulation.sleep(Duration::from_millis(100)).await;
         }
@@ -388,46 +400,46 @@ fn a_source_with_a_disk_away_holds_nobody_up_where_another_has_the_data() {
 }
 
 #[test]
-fn what_a_node_knew_of_layouts_is_not_recorded_again() {
+fn known_layouts_and_announcements_are_not_traced_again() {
     Simulation::run(17, |simulation| async move {
-        let sites = Sites::start(&simulation, 4, 3).await;
-        let next = sites.next(0, &[2, 3, 4]);
+        let cluster = Cluster::start(&simulation, 4, 3).await;
+        let next = cluster.next(0, &[2, 3, 4]);
         let env = simulation.node("alone").env();
         let (rows, _) = MemoryRows::open(&MemoryDisk::default(), env.clone(), Flush::ByHand).unwrap();
         let peer = Peer {
-            me: sites.sites[0].member.id,
-            knowledge: Knowledge::of(sites.world.layout.clone()),
+            me: cluster.nodes[0].member.id,
+            knowledge: Knowledge::of(cluster.world.layout.clone()),
         };
         let layouts = Arc::new(Layouts::open(env, Arc::new(rows), peer).unwrap());
-        let recorder = Recorder::new(sites.sites[0].member.id, 1, 1 << 20, 100);
+        let recorder = Recorder::new(cluster.nodes[0].member.id, 1, 1 << 20, 100);
         layouts.record_to(&recorder);
-        let told = || postcard::from_bytes::<Record>(recorder.take().get(4..).unwrap_or_default()).ok();
-        assert!(matches!(told(), Some(Record::Known(_))));
-        let said = |partition: u16, version| Announcement {
-            node: sites.sites[1].member.id,
+        let next_record = || postcard::from_bytes::<Record>(recorder.take().get(4..).unwrap_or_default()).ok();
+        assert!(matches!(next_record(), Some(Record::Known(_))));
+        let announcement = |partition: u16, version| Announcement {
+            node: cluster.nodes[1].member.id,
             partition: Partition(partition),
             version: LayoutVersion(version),
         };
-        // Of a layout that is not known yet, and of the first.
-        layouts.hear_synced(&[said(3, 2), said(3, 1)]).unwrap();
-        assert_eq!(told(), None);
-        let both = [sites.world.layout.clone(), next.clone()];
+        // Announcements for an unknown layout and for the first layout change nothing.
+        layouts.hear_synced(&[announcement(3, 2), announcement(3, 1)]).unwrap();
+        assert_eq!(next_record(), None);
+        let both = [cluster.world.layout.clone(), next.clone()];
         layouts.learn(&both, |_| None).unwrap();
-        let Some(Record::Layouts(step)) = told() else {
-            panic!("what is new must be recorded")
+        let Some(Record::Layouts(step)) = next_record() else {
+            panic!("a change must be traced")
         };
-        assert_eq!(step.told, Tiding::Elected(vec![next]));
+        assert_eq!(step.told, LayoutUpdate::Elected(vec![next]));
         layouts.learn(&both, |_| None).unwrap();
-        assert_eq!(told(), None);
-        layouts.hear_synced(&[said(3, 2)]).unwrap();
-        assert!(told().is_some());
-        layouts.hear_synced(&[said(3, 2)]).unwrap();
-        assert_eq!(told(), None);
-        layouts.hear_synced(&[said(3, 2), said(4, 2)]).unwrap();
-        let Some(Record::Layouts(step)) = told() else {
-            panic!("what is new must be recorded")
+        assert_eq!(next_record(), None);
+        layouts.hear_synced(&[announcement(3, 2)]).unwrap();
+        assert!(next_record().is_some());
+        layouts.hear_synced(&[announcement(3, 2)]).unwrap();
+        assert_eq!(next_record(), None);
+        layouts.hear_synced(&[announcement(3, 2), announcement(4, 2)]).unwrap();
+        let Some(Record::Layouts(step)) = next_record() else {
+            panic!("a change must be traced")
         };
-        assert_eq!(step.told, Tiding::Synced(vec![said(4, 2)]));
-        assert_eq!(step.news.heard, [said(4, 2)]);
+        assert_eq!(step.told, LayoutUpdate::Synced(vec![announcement(4, 2)]));
+        assert_eq!(step.news.heard, [announcement(4, 2)]);
     });
 }

@@ -1,4 +1,4 @@
-//! Stale writes, write-backs and promises that meet a layout change.
+//! Stale writes, write-backs and promises during a layout change.
 
 use std::time::Duration;
 
@@ -12,35 +12,35 @@ use trellis_s3api::object::lock::LockChange;
 use trellis_s3api::store::ObjectStore;
 use trellis_spec::gate::Gate;
 use trellis_spec::layout::Partition;
-use trellis_spec::peer::{Answer, Call};
+use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::register::{Accepted, Content, Fetch, OpId, Reply, Request};
 use trellis_spec::row::{Address, BucketId, Row, RowKey, gate_and_fence_keys, gate_of};
 use trellis_spec::shard::{Fence, ShardMap};
 use trellis_spec::stamp::Stamp;
 
-use crate::cluster::forgetting::Held;
-use crate::cluster::{Simulation, Sites, key, origin};
+use crate::cluster::tombstones::StoredRow;
+use crate::cluster::{Cluster, Simulation, key, origin};
 
 const BODY: Bytes = Bytes::from_static(b"evidence");
 const SECOND: Duration = Duration::from_secs(1);
 
-impl Sites {
-    /// Hands one replica an unconditional, unversioned write that is newer than `held`.
-    async fn write_to_replica(&self, at: usize, held: &Held) -> Answer {
+impl Cluster {
+    /// Sends one replica an unconditional, unversioned write that is newer than `held`.
+    async fn write_to_replica(&self, at: usize, held: &StoredRow) -> CallReply {
         let old = held.cell.accepted.clone().unwrap();
         let new = Accepted {
             ballot: Stamp::new(old.ballot.time + 1, 0),
             op: OpId([9; 16]),
             ..old
         };
-        let coordinator = &self.sites[at].coordinator;
+        let coordinator = &self.nodes[at].coordinator;
         let place = coordinator.place_of(held.epoch.partition, Spread::Majorities);
         let envelope = place.envelope(Call::Row {
             key: held.key.clone(),
             gate: gate_of(&held.key),
             request: Request::Write(new),
         });
-        coordinator.replica.answer(envelope, Payload::Nothing).await.0
+        coordinator.replica.serve_call(envelope, Payload::Nothing).await.0
     }
 
     /// Stores the gate and the fence of another bucket on one replica. Their keys precede those of any real bucket.
@@ -50,7 +50,7 @@ impl Sites {
             (Address::gate(bucket, 0).key, Row::Gate(Gate::Enabled)),
             (Fence::key(bucket), Row::Fence(ShardMap::single(bucket).fence(bucket))),
         ];
-        let coordinator = &self.sites[at].coordinator;
+        let coordinator = &self.nodes[at].coordinator;
         let context = coordinator.place_of(partition, Spread::Majorities).sync_context();
         for (key, row) in rows {
             let value = Accepted {
@@ -64,7 +64,7 @@ impl Sites {
     }
 
     fn gates_and_fences(&self, at: usize, partition: Partition) -> Vec<RowKey> {
-        let (replica, keys) = (&self.sites[at].coordinator.replica, gate_and_fence_keys());
+        let (replica, keys) = (&self.nodes[at].coordinator.replica, gate_and_fence_keys());
         let epoch = replica.epoch(partition).unwrap();
         let rows = replica
             .cells()
@@ -80,27 +80,27 @@ fn new_owner_serves_its_first_request_with_all_gates_and_fences() {
             scan_max_rows: 6,
             ..Limits::default()
         };
-        let sites = Sites::start_within(&simulation, 4, 3, limits).await;
-        sites.put(0, "key", &BODY).await.unwrap();
+        let cluster = Cluster::start_within(&simulation, 4, 3, limits).await;
+        cluster.put(0, "key", &BODY).await.unwrap();
         simulation.sleep(SECOND).await;
-        let held = sites.objects(0).remove(0);
+        let held = cluster.objects(0).remove(0);
         let partition = held.epoch.partition;
-        sites.enable_object_lock().await;
+        cluster.enable_object_lock().await;
         let (origin, name, hold) = (origin(), key("key"), LockChange::LegalHold(true));
-        let locked = sites.sites[0]
+        let locked = cluster.nodes[0]
             .store
-            .change_lock(&origin, &sites.bucket, &name, None, hold);
+            .change_lock(&origin, &cluster.bucket, &name, None, hold);
         locked.await.unwrap();
         for at in 0..3 {
             for number in 0..10 {
-                sites.add_gate_and_fence(at, partition, number).await;
+                cluster.add_gate_and_fence(at, partition, number).await;
             }
         }
-        let expected = sites.gates_and_fences(0, partition);
+        let expected = cluster.gates_and_fences(0, partition);
         assert_eq!(expected.len(), 21);
 
-        let next = sites.next(0, &[2, 3, 4]);
-        let new_owner = &sites.sites[3].coordinator;
+        let next = cluster.next(0, &[2, 3, 4]);
+        let new_owner = &cluster.nodes[3].coordinator;
         new_owner.layouts().learn(&[next], |_| None).unwrap();
         let started = simulation.now();
         assert!(new_owner.replica.is_entering(partition));
@@ -108,20 +108,20 @@ fn new_owner_serves_its_first_request_with_all_gates_and_fences() {
             assert!(simulation.now() - started < 10 * SECOND, "the new owner does not open");
             simulation.sleep(Duration::from_micros(100)).await;
         }
-        assert_eq!(sites.gates_and_fences(3, partition), expected);
-        let answer = sites.write_to_replica(3, &held).await;
+        assert_eq!(cluster.gates_and_fences(3, partition), expected);
+        let response = cluster.write_to_replica(3, &held).await;
         assert!(
             matches!(
-                answer,
-                Answer::Row {
+                response,
+                CallReply::Row {
                     reply: Reply::Gated,
                     ..
                 }
             ),
-            "{answer:?}"
+            "{response:?}"
         );
-        sites.until_moved(&simulation, 3).await;
-        assert_eq!(sites.get(3, "key").await.unwrap(), BODY);
+        cluster.until_moved(&simulation, 3).await;
+        assert_eq!(cluster.get(3, "key").await.unwrap(), BODY);
     });
 }
 
@@ -132,11 +132,11 @@ fn read_writes_back_no_value_that_a_forced_layout_has_lost() {
             request_deadline_ms: 60_000,
             ..Limits::default()
         };
-        let sites = Sites::start_within(&simulation, 4, 3, limits).await;
+        let cluster = Cluster::start_within(&simulation, 4, 3, limits).await;
         simulation.sleep(SECOND).await;
         // A read of an object would fail instead, because this force also loses its bucket's row.
         let target = Target::of(Address::name("bucket"));
-        let survivor = &sites.sites[0].coordinator;
+        let survivor = &cluster.nodes[0].coordinator;
         let partition = survivor.partition_of(&target.address.placement);
         let (epoch, key) = (survivor.replica.epoch(partition).unwrap(), target.address.key.clone());
         let stored = || {
@@ -147,26 +147,26 @@ fn read_writes_back_no_value_that_a_forced_layout_has_lost() {
                 .unwrap()
                 .value
         };
-        let held = Held {
+        let held = StoredRow {
             epoch,
             key,
             cell: stored(),
         };
-        let answer = sites.write_to_replica(1, &held).await;
+        let response = cluster.write_to_replica(1, &held).await;
         assert!(
             matches!(
-                answer,
-                Answer::Row {
+                response,
+                CallReply::Row {
                     reply: Reply::Accept,
                     ..
                 }
             ),
-            "{answer:?}"
+            "{response:?}"
         );
 
         // The second and third replica respond first, so the read starts a write-back after one second.
-        let peer = |at: usize| PeerId(sites.sites[at].member.key);
-        let lag = |at: usize, by: Duration| sites.world.network.lag(peer(3), peer(at), by);
+        let peer = |at: usize| PeerId(cluster.nodes[at].member.key);
+        let lag = |at: usize, by: Duration| cluster.world.network.lag(peer(3), peer(at), by);
         lag(0, 2 * SECOND);
         (1..3).for_each(|at| lag(at, SECOND));
         let force = async {
@@ -174,12 +174,16 @@ fn read_writes_back_no_value_that_a_forced_layout_has_lost() {
             simulation.sleep(SECOND / 2).await;
             (1..3).for_each(|at| lag(at, 100 * SECOND));
             simulation.sleep(SECOND).await;
-            let forced = [sites.decreed(0, 1, &[1, 2], &[1])];
+            let forced = [cluster.forced_layout(0, 1, &[1, 2], &[1])];
             for at in [0, 3] {
-                sites.sites[at].coordinator.layouts().learn(&forced, |_| None).unwrap();
+                cluster.nodes[at]
+                    .coordinator
+                    .layouts()
+                    .learn(&forced, |_| None)
+                    .unwrap();
             }
         };
-        let read = sites.sites[3].coordinator.read(&target, Fetch::Full);
+        let read = cluster.nodes[3].coordinator.read(&target, Fetch::Full);
         let (found, ()) = futures_util::future::join(read, force).await;
         assert_eq!(found.unwrap().accepted, held.cell.accepted);
         assert_eq!(stored().accepted, held.cell.accepted);
@@ -189,7 +193,7 @@ fn read_writes_back_no_value_that_a_forced_layout_has_lost() {
 #[test]
 fn only_replica_settles_its_unused_promises_in_a_layout_change() {
     Simulation::run(4, |simulation| async move {
-        let one = Sites::start(&simulation, 1, 1).await;
+        let one = Cluster::start(&simulation, 1, 1).await;
         one.put(0, "key", &BODY).await.unwrap();
         let if_present = WriteCondition {
             if_match: Some(EtagSet::Any),

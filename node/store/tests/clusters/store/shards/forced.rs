@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use trellis_admin::plan::draft_forced;
 use trellis_cluster::shards::remove_departed_rows;
-use trellis_cluster::{Movers, RecoveryStage, Target};
+use trellis_cluster::{Migrator, RecoveryStage, Target};
 use trellis_env::simulation::Simulation;
 use trellis_s3api::bucket::BucketName;
 use trellis_s3api::error::StoreError;
@@ -51,8 +51,8 @@ struct Disaster {
 }
 
 impl Disaster {
-    /// Two replicas of the system partition will be lost. `shared` is how many replicas the bucket's first shard has in common with
-    /// that partition.
+    /// Two replicas of the system partition will be lost. `shared` is how many replicas the bucket's first shard has in
+    /// common with that partition.
     async fn new(simulation: Simulation, shared: impl Fn(usize) -> bool) -> Self {
         Disaster::of(Cluster::sharded(simulation).await, shared).await
     }
@@ -117,7 +117,7 @@ impl Disaster {
     }
 
     /// Loses the nodes, restarts the others, and forces a layout. No node reconciles yet.
-    async fn strike(&mut self) {
+    async fn fail_and_force(&mut self) {
         self.cluster.sleep(Duration::from_secs(1)).await;
         self.cluster.nodes.iter().for_each(|node| node.crash());
         self.cluster.sleep(Duration::from_secs(10)).await;
@@ -129,7 +129,7 @@ impl Disaster {
         let coordinator = &self.store().coordinator;
         let knowledge = coordinator.layouts().knowledge();
         let lost = self.lost.iter().map(|node| self.cluster.members[*node].id);
-        let forced = Forced::judge(&knowledge, Epoch(1), lost.collect());
+        let forced = Forced::assess(&knowledge, Epoch(1), lost.collect());
         let draft = draft_forced(&knowledge, self.cluster.layout.wanted(), &BTreeSet::new(), forced);
         coordinator.force(&draft.unwrap().next).await.unwrap();
     }
@@ -138,7 +138,7 @@ impl Disaster {
         self.cluster.restart(node);
         let (env, store) = (self.cluster.nodes[node].env(), &self.cluster.stores[node]);
         let coordinator = store.coordinator.clone();
-        let movers = Movers::new(coordinator.clone(), Arc::new(store.clone()));
+        let movers = Migrator::new(coordinator.clone(), Arc::new(store.clone()));
         env.spawner.spawn("movers", Box::pin(movers.run()));
         env.spawner.spawn("gossip", Box::pin(coordinator.clone().gossip()));
         let removal = async move { remove_departed_rows(&coordinator).await };
@@ -208,7 +208,7 @@ fn a_rolled_back_map_is_rebuilt_in_every_stage_of_a_split_and_of_a_merge() {
             for name in ["b", "z"] {
                 disaster.put(name, b"during").await.unwrap();
             }
-            disaster.strike().await;
+            disaster.fail_and_force().await;
             disaster.reconcile().await;
 
             disaster.put("zz", b"after!").await.unwrap();
@@ -244,7 +244,7 @@ fn the_destination_of_a_move_keeps_its_rows_if_the_source_is_lost_with_the_map()
                     .iter()
                     .any(|node| !disaster.lost.contains(node) && *node != disaster.stale)
             );
-            disaster.strike().await;
+            disaster.fail_and_force().await;
             disaster.reconcile().await;
 
             let surviving = &names[if is_merge { 0 } else { 2 }..];
@@ -276,7 +276,7 @@ fn a_rolled_back_row_regains_versioning_and_object_lock() {
             .change_lock(&origin, &bucket, &name, None, hold)
             .await
             .unwrap();
-        disaster.strike().await;
+        disaster.fail_and_force().await;
         assert!(disaster.store().settings_now(&bucket).await.unwrap().is_empty());
 
         disaster.reconcile().await;
@@ -311,7 +311,7 @@ fn a_rolled_back_suspension_does_not_replace_a_locked_null_version() {
             .change_lock(&origin, &bucket, &name, None, hold)
             .await
             .unwrap();
-        disaster.strike().await;
+        disaster.fail_and_force().await;
 
         // Neither an unversioned write nor a suspended one may replace the version.
         assert!(disaster.put("a", b"unversioned").await.is_err());
@@ -353,7 +353,7 @@ fn a_bucket_whose_row_hides_its_items_cannot_be_deleted() {
             .write_items(&bucket, (0..20).map(write).collect())
             .await
             .unwrap();
-        disaster.strike().await;
+        disaster.fail_and_force().await;
         let early = disaster.store().delete_bucket(&origin, &bucket).await;
         assert!(matches!(early, Err(StoreError::Unavailable(_))), "{early:?}");
 
@@ -375,7 +375,7 @@ fn a_bucket_whose_deletion_was_rolled_back_accepts_writes() {
         disaster.isolate_stale().await;
         let Cluster { origin, bucket, .. } = &disaster.cluster;
         disaster.store().delete_bucket(origin, bucket).await.unwrap();
-        disaster.strike().await;
+        disaster.fail_and_force().await;
         disaster.reconcile().await;
         disaster.put("a", b"again").await.unwrap();
     });
@@ -389,7 +389,7 @@ fn writes_of_an_earlier_version_under_a_rolled_back_map_are_kept() {
         disaster.isolate_stale().await;
         disaster.advance(disaster.split().await, 3).await;
         disaster.put("y", b"moved").await.unwrap();
-        disaster.strike().await;
+        disaster.fail_and_force().await;
         disaster.cluster.sleep(LONG).await;
         let early = disaster.put("z", b"early").await;
         assert!(matches!(early, Err(StoreError::Unavailable(_))), "{early:?}");
@@ -428,7 +428,7 @@ fn a_version_keeps_its_blocks_if_its_attempt_log_is_lost() {
             .write(&log, coordinator.fresh_op(), Content::Tombstone, u64::MAX)
             .await
             .unwrap();
-        disaster.strike().await;
+        disaster.fail_and_force().await;
         disaster.reconcile().await;
         disaster.cluster.sleep(LONG).await;
         assert_eq!(disaster.get("a").await, Ok(block("a")));
@@ -445,7 +445,7 @@ fn a_split_bucket_keeps_its_blocks_if_its_row_is_lost() {
         for name in ["w", "x", "y", "z"] {
             disaster.put(name, &block(name)).await.unwrap();
         }
-        disaster.strike().await;
+        disaster.fail_and_force().await;
         let surviving = disaster.surviving_blocks();
         assert!(!surviving.is_empty());
         disaster.reconcile().await;
@@ -459,7 +459,7 @@ fn the_status_shows_why_a_reconciliation_does_not_finish() {
     Simulation::run(9, |simulation| async move {
         let mut disaster = Disaster::new(simulation, |_| true).await;
         assert!(!disaster.store().coordinator.recovery.request());
-        disaster.strike().await;
+        disaster.fail_and_force().await;
         disaster.reconcile().await;
         let others = disaster.survivors().into_iter().filter(|node| *node != disaster.at);
         others.for_each(|node| disaster.cluster.nodes[node].crash());

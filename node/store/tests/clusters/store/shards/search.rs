@@ -8,7 +8,7 @@ use crate::store::collection::Cluster;
 use crate::store::search::tagged;
 
 #[test]
-fn searches_are_right_in_every_stage() {
+fn searches_are_correct_in_every_stage() {
     for is_versioned in [false, true] {
         Simulation::run(1, |simulation| async move {
             let cluster = Cluster::sharded(simulation).await;

@@ -19,8 +19,8 @@ use trellis_store::ShardError;
 
 use super::NODES;
 use crate::fixtures::{get, key};
-use crate::store::collection::{Cluster, LONG, bytes, limits, names};
-use crate::store::unfinished::by_default;
+use crate::store::collection::{Cluster, LONG, block_hashes, bytes, limits};
+use crate::store::incomplete_uploads::default_upload_limits;
 
 fn if_absent() -> PutObject {
     let condition = WriteCondition {
@@ -34,7 +34,7 @@ fn if_absent() -> PutObject {
 }
 
 #[test]
-fn objects_listings_and_usage_are_right_in_every_stage() {
+fn objects_listings_and_usage_are_correct_in_every_stage() {
     Simulation::run(1, |simulation| async move {
         let cluster = Cluster::sharded(simulation).await;
         let mut expected = BTreeMap::from([("m".to_owned(), vec![1]), ("m\0".to_owned(), vec![2])]);
@@ -167,7 +167,7 @@ fn versions_keep_their_order_and_blocks_in_every_stage() {
         for (name, id, content) in &kept {
             assert!(cluster.read_by_id(name, id).await.unwrap() == *content);
         }
-        let live = kept.iter().flat_map(|(.., content)| names(content)).collect();
+        let live = kept.iter().flat_map(|(.., content)| block_hashes(content)).collect();
         assert_eq!(cluster.stored(&[0, 1, 2, 3, 4, 5]), live);
     });
 }
@@ -178,8 +178,8 @@ fn uploads_continue_and_only_garbage_is_collected_across_moves() {
         let cluster = Cluster::sharded(simulation).await;
         let (untouched, mut seed) = (bytes(99, 2), 0);
         cluster.put("z-untouched", &untouched).await.unwrap();
-        cluster.begin("a").await;
-        let mut upload = cluster.begin("z").await;
+        cluster.start_upload("a").await;
+        let mut upload = cluster.start_upload("z").await;
         let visit = async |_: &ShardMap| {
             let query = Query {
                 prefix: String::new(),
@@ -192,14 +192,17 @@ fn uploads_continue_and_only_garbage_is_collected_across_moves() {
             seed += 1;
             let part = cluster.part("z", &upload, 1, &bytes(seed, 1)).await;
             cluster.complete("z", &upload, &[part]).await;
-            upload = cluster.begin("z").await;
+            upload = cluster.start_upload("z").await;
             cluster.sleep(LONG / 2).await;
             assert!(cluster.get("z").await.unwrap() == bytes(seed, 1));
         };
         cluster.in_every_stage("m", visit).await;
         cluster.sleep(LONG).await;
         assert!(cluster.get("z-untouched").await.unwrap() == untouched);
-        let live = names(&untouched).into_iter().chain(names(&bytes(seed, 1))).collect();
+        let live = block_hashes(&untouched)
+            .into_iter()
+            .chain(block_hashes(&bytes(seed, 1)))
+            .collect();
         assert_eq!(cluster.stored(&[0, 1, 2, 3, 4, 5]), live);
     });
 }
@@ -235,7 +238,7 @@ fn lifecycle_rules_and_quotas_apply_to_all_shards() {
     Simulation::run(6, |simulation| async move {
         let limits = Limits {
             shard_interval_ms: 3_600_000,
-            ..by_default()
+            ..default_upload_limits()
         };
         let cluster = Cluster::sharded_with(simulation, limits).await;
         cluster.put("a", b"1").await.unwrap();
@@ -320,8 +323,10 @@ fn a_move_to_full_disks_is_abandoned_and_loses_nothing() {
 #[test]
 fn impossible_requests_to_split_or_merge_name_their_cause() {
     Simulation::run(9, |simulation| async move {
-        let three = Cluster::start(simulation).await;
-        let split = three.stores[0].split_shard(&three.bucket, Some(&key("m"))).await;
+        let three_nodes = Cluster::start(simulation).await;
+        let split = three_nodes.stores[0]
+            .split_shard(&three_nodes.bucket, Some(&key("m")))
+            .await;
         assert_eq!(split, Err(ShardError::FullyReplicated));
     });
     Simulation::run(9, |simulation| async move {

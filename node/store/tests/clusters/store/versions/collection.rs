@@ -10,14 +10,14 @@ use trellis_s3api::store::ObjectStore;
 use trellis_s3api::store::versions::ObjectVersion;
 
 use crate::fixtures::key;
-use crate::store::collection::{Cluster, LONG, bytes, names};
+use crate::store::collection::{Cluster, LONG, block_hashes, bytes};
 
 const ALL: [usize; 3] = [0, 1, 2];
 
 impl Cluster {
     /// Uploads `content` in two parts.
     async fn put_in_parts(&self, name: &str, content: &[u8]) {
-        let (upload, (first, second)) = (self.begin(name).await, content.split_at(content.len() / 2));
+        let (upload, (first, second)) = (self.start_upload(name).await, content.split_at(content.len() / 2));
         let parts = [
             self.part(name, &upload, 1, first).await,
             self.part(name, &upload, 2, second).await,
@@ -51,7 +51,10 @@ fn noncurrent_versions_keep_their_blocks_until_they_are_deleted() {
 
         for (deleted, id) in ids.iter().rev().enumerate() {
             cluster.sleep(LONG).await;
-            let kept: BTreeSet<_> = contents[deleted..].iter().flat_map(|content| names(content)).collect();
+            let kept: BTreeSet<_> = contents[deleted..]
+                .iter()
+                .flat_map(|content| block_hashes(content))
+                .collect();
             assert_eq!(cluster.stored(&ALL), kept, "after {deleted} deletions");
             assert!(cluster.read_by_id("a", id).await.unwrap() == contents[deleted]);
             cluster.delete_by_id("a", id).await.unwrap();
@@ -99,7 +102,7 @@ fn a_restored_version_keeps_the_blocks_of_its_deleted_source() {
             cluster.sleep(LONG).await;
             assert_eq!(
                 cluster.stored(&ALL),
-                names(&content),
+                block_hashes(&content),
                 "legacy {is_legacy}, parts {in_parts}"
             );
             assert!(cluster.get("a").await.unwrap() == content);
@@ -124,7 +127,7 @@ fn a_replaced_null_version_releases_its_blocks() {
         cluster.put_in_parts("a", &contents[1]).await;
         assert!(cluster.put_via(1, "a", &contents[2]).await.is_null());
         cluster.sleep(LONG).await;
-        assert_eq!(cluster.stored(&ALL), names(&contents[2]));
+        assert_eq!(cluster.stored(&ALL), block_hashes(&contents[2]));
         assert!(cluster.get("a").await.unwrap() == contents[2]);
     });
 }

@@ -1,4 +1,4 @@
-//! Concurrent writers, nodes with a stale bucket cache, failed nodes and wrong clocks.
+//! Concurrent writers, nodes with a stale bucket cache, failed nodes and skewed clocks.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;

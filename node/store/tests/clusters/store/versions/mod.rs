@@ -22,7 +22,7 @@ use trellis_s3api::store::versions::{DeleteObject, ListedVersion, ObjectVersion,
 use trellis_s3api::store::{ObjectReader, ObjectStore, PutObject};
 
 use super::collection::Cluster;
-use super::three;
+use super::three_nodes;
 use crate::fixtures::key;
 
 pub(super) fn settings(versioning: Versioning, lock: Option<ObjectLock>) -> SettingsChange {
@@ -96,7 +96,7 @@ impl Cluster {
 fn three_nodes_pass_the_versioning_conformance_suite() {
     let violations = Simulation::run(1, |simulation| async move {
         let network = SimulatedNetwork::new(&simulation, Faults::none());
-        let stores = three(&simulation, &network);
+        let stores = three_nodes(&simulation, &network);
         run_versioning(&stores[0], &AccessKey("caller".to_owned())).await
     });
     assert_eq!(violations, vec![]);

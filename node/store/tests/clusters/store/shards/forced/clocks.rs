@@ -1,4 +1,4 @@
-//! Forced layouts in a cluster whose clocks were once wrong.
+//! Forced layouts in a cluster whose clocks were once skewed.
 
 use trellis_cluster::Contention;
 use trellis_env::simulation::Simulation;
@@ -26,7 +26,7 @@ fn a_rolled_back_row_outbids_a_gate_with_a_ballot_from_the_future() {
         let enabled = (disaster.store()).change_settings(&origin, &bucket, settings(Versioning::Enabled, None));
         enabled.await.unwrap();
         disaster.put("a", b"before").await.unwrap();
-        disaster.strike().await;
+        disaster.fail_and_force().await;
         disaster.reconcile().await;
 
         assert_eq!(disaster.get("a").await.unwrap(), b"before");

@@ -37,7 +37,7 @@ fn losing_the_first_shard_collects_no_block_of_another_and_reports_the_real_loss
         for name in &names {
             disaster.put(name, &block(name)).await.unwrap();
         }
-        disaster.strike().await;
+        disaster.fail_and_force().await;
         let surviving = disaster.surviving_blocks();
         let (intact, lost): (Vec<&String>, Vec<&String>) =
             (names.iter()).partition(|name| surviving.contains(&BlockName::of(&block(name))));
@@ -85,12 +85,12 @@ fn objects_without_rows_are_reported_until_they_are_restored_or_deleted() {
             for name in &names {
                 disaster.put(name, &block(name)).await.unwrap();
             }
-            let upload = disaster.cluster.begin("b").await;
+            let upload = disaster.cluster.start_upload("b").await;
             let part = disaster.cluster.part("b", &upload, 1, &block("b")).await;
             disaster.cluster.complete("b", &upload, &[part]).await;
             names.push("b".to_owned());
             disaster.put("z", &block("z")).await.unwrap();
-            disaster.strike().await;
+            disaster.fail_and_force().await;
             let surviving = disaster.surviving_blocks();
             names.retain(|name| surviving.contains(&BlockName::of(&block(name))));
             assert!(names.len() > 2 && names.contains(&"b".to_owned()), "{names:?}");
@@ -145,7 +145,7 @@ fn the_concurrent_checks_of_the_audit_share_one_rate_limit() {
         for number in 0..OBJECTS {
             disaster.put(&format!("a{number}"), &block("a")).await.unwrap();
         }
-        disaster.strike().await;
+        disaster.fail_and_force().await;
         disaster.reconcile().await;
         disaster.cluster.sleep(Duration::from_secs(10)).await;
         let mut replicas = disaster.cluster.replicas_of(bucket_id(&disaster.cluster.bucket));

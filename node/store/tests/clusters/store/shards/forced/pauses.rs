@@ -6,7 +6,7 @@ use trellis_cluster::{Limits, TombstoneGc, Worker, WorkerState};
 use trellis_env::simulation::Simulation;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::settings::Setting;
-use trellis_spec::listing::Counted;
+use trellis_spec::listing::ReplyFilter;
 use trellis_spec::register::Fetch;
 use trellis_spec::row::{Placement, UploadState};
 use trellis_spec::shard::ShardId;
@@ -61,7 +61,7 @@ fn a_restored_lifecycle_rule_is_paused_until_it_is_confirmed_or_written_again() 
             disaster.isolate_stale().await;
             disaster.set(Setting::Lifecycle, None).await;
             disaster.put("old", b"kept").await.unwrap();
-            disaster.strike().await;
+            disaster.fail_and_force().await;
             disaster.reconcile().await;
             disaster.set(Setting::Tagging, Some("a=b")).await;
             let (store, bucket) = (disaster.store(), &disaster.cluster.bucket);
@@ -97,8 +97,8 @@ fn objects_uploads_and_tombstones_do_not_expire_before_the_reconciliation() {
             disaster.put(name, b"data").await.unwrap();
         }
         disaster.cluster.delete("deleted").await.unwrap();
-        disaster.cluster.begin("upload").await;
-        disaster.strike().await;
+        disaster.cluster.start_upload("upload").await;
+        disaster.fail_and_force().await;
         disaster.set(Setting::Lifecycle, Some(RULES)).await;
         disaster.cluster.sleep(LONG).await;
         // The first scan for idle uploads follows a start.
@@ -112,7 +112,7 @@ fn objects_uploads_and_tombstones_do_not_expire_before_the_reconciliation() {
         let (coordinator, index) = (&disaster.store().coordinator, BucketIndex::of(&disaster.cluster.bucket));
         let exist = async || {
             let uploads = index.span(index.uploads_from(b"", None), 10);
-            let uploads = coordinator.list(&uploads, Counted::All).await.unwrap().page;
+            let uploads = coordinator.list(&uploads, ReplyFilter::All).await.unwrap().page;
             let mut uploads = uploads.live().filter_map(|(_, row)| row.upload());
             let deleted = coordinator.read(&index.object(&key("deleted")), Fetch::Head).await;
             [
@@ -148,7 +148,7 @@ fn a_sync_waits_for_the_map_that_lists_its_shard() {
         let behind = replicas.iter().find(|node| !is_lost(node) && **node != disaster.at);
         disaster.cluster.nodes[*behind.unwrap()].crash();
         disaster.put("z", b"unsettled").await.unwrap();
-        disaster.strike().await;
+        disaster.fail_and_force().await;
         let is_synced = || {
             let view = disaster.store().coordinator.place(&Placement::Index(shard, 0)).view;
             view.lo == view.hi

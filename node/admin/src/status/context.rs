@@ -1,0 +1,461 @@
+//! [`AdminContext`], through which the admin API, `/health` and the metrics access a running node.
+
+mod replacement;
+mod report;
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::watch;
+use trellis_cluster::events::WebhookStatus;
+use trellis_cluster::folder::NodeName;
+use trellis_cluster::{Coordinator, LayoutSnapshot, PeerTrust, ReplicaReport};
+use trellis_config::membership::Membership;
+use trellis_config::membership::joining::Invitations;
+use trellis_env::Env;
+use trellis_link::{Mesh, PeerId, PeerStatus, fanout};
+use trellis_s3api::front::Health;
+use trellis_s3api::object::hex;
+use trellis_s3api::tls::Certificates;
+use trellis_spec::layout::Member;
+use trellis_spec::quorum::NodeId;
+use trellis_storage::{BlockFiles, DiskRows, OpenReport, Rows};
+use trellis_store::ClusterStore;
+
+use super::descriptors;
+use super::health::{self, HealthReport, Quorums, UnavailablePartitions};
+use super::nodes::nodes;
+use super::storage::Storage;
+use super::survey::{self, Survey, Surveys};
+use super::transition::Stuck;
+use super::uploads::{self, UploadsStatus};
+use super::warnings::{
+    Mounted, corrupt_rows, duplicate_node_warning, missing_objects, paused_lifecycles, rejected_node,
+};
+use super::{HealthState, HealthStatus, NodeStatus};
+
+/// The components of a node that an [`AdminContext`] uses. Other crates construct it, so its fields must not change.
+pub struct NodeComponents {
+    /// The clock, randomness and task spawner.
+    pub env: Env,
+    /// The object store.
+    pub store: ClusterStore,
+    /// The peer connections.
+    pub mesh: Arc<Mesh>,
+    /// The row store.
+    pub rows: Arc<DiskRows>,
+    /// The block store.
+    pub blocks: Arc<BlockFiles>,
+    /// Whether the peers trust this node.
+    pub standing: Arc<PeerTrust>,
+    /// The counters of the row store at the time when it was opened.
+    pub opened: OpenReport,
+    /// The coordinator, which also holds the layout knowledge.
+    pub coordinator: Arc<Coordinator>,
+    /// The known nodes and their addresses.
+    pub membership: Arc<Membership>,
+    /// The invitations that this node has issued.
+    pub invitations: Arc<Invitations>,
+    /// The identity of this node.
+    pub name: NodeName,
+    /// The data directory.
+    pub data_folder: PathBuf,
+    /// The directories of the row store.
+    pub folders: MeasuredFolders,
+    /// The free space below which new data is rejected.
+    pub min_free_bytes: u64,
+    /// The URL of the console, if the node serves it.
+    pub console: Option<String>,
+    /// The URL of the S3 endpoint.
+    pub s3: String,
+}
+
+/// The directories of the row store, whose sizes the status reports.
+#[derive(Debug, Clone)]
+pub struct MeasuredFolders {
+    /// The commit log.
+    pub log: PathBuf,
+    /// The row index.
+    pub index: PathBuf,
+}
+
+/// The lifecycle stage of a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    /// The node listens, but is not ready for clients yet.
+    Starting,
+    /// The node serves clients.
+    Serving,
+    /// The node accepts no more requests.
+    Stopping,
+}
+
+/// A handle to a running node for the admin API, `/health` and the metrics. Clones refer to the same node.
+#[derive(Clone)]
+pub struct AdminContext {
+    inner: Arc<Inner>,
+}
+
+struct Inner {
+    components: NodeComponents,
+    /// The URL of a website, with `{bucket}` in place of the bucket's name. `None` if the node serves no websites.
+    website_url: Option<String>,
+    certificates: Option<Certificates>,
+    /// The cached quorums, and the layout knowledge from which they were computed.
+    quorums: Mutex<Option<(Arc<LayoutSnapshot>, Arc<Quorums>)>>,
+    started: Duration,
+    stage: watch::Sender<Stage>,
+    /// Serialises access to the file of staged layout changes.
+    staging: Mutex<()>,
+    surveys: Arc<Surveys>,
+    storage: Storage,
+    mounted: Mounted,
+}
+
+impl AdminContext {
+    /// Creates the context of a node that is starting now.
+    pub fn new(components: NodeComponents) -> Self {
+        Self::with_ports(components, None, None)
+    }
+
+    /// Like [`AdminContext::new`], for a node that may serve websites or use TLS.
+    pub fn with_ports(
+        components: NodeComponents,
+        website_url: Option<String>,
+        certificates: Option<Certificates>,
+    ) -> Self {
+        let inner = Inner {
+            website_url,
+            certificates,
+            quorums: Mutex::new(None),
+            started: components.env.clock.monotonic(),
+            stage: watch::Sender::new(Stage::Starting),
+            staging: Mutex::new(()),
+            surveys: Arc::default(),
+            storage: Storage::default(),
+            mounted: Mounted::detect(&components.data_folder),
+            components,
+        };
+        AdminContext { inner: Arc::new(inner) }
+    }
+
+    /// The node's object store.
+    pub fn store(&self) -> &ClusterStore {
+        &self.inner.components.store
+    }
+
+    /// The URL of the S3 endpoint, as far as the node knows it.
+    pub fn s3(&self) -> &str {
+        &self.inner.components.s3
+    }
+
+    /// The URL at which this node serves the website of a bucket, if it serves websites.
+    pub fn website_url(&self, bucket: &str) -> Option<String> {
+        Some(self.inner.website_url.as_ref()?.replace("{bucket}", bucket))
+    }
+
+    /// The certificates of this node's ports, if they use TLS.
+    pub fn certificates(&self) -> Option<&Certificates> {
+        self.inner.certificates.as_ref()
+    }
+
+    /// The identity of this node.
+    pub fn name(&self) -> NodeName {
+        self.inner.components.name
+    }
+
+    /// The node's coordinator.
+    pub fn coordinator(&self) -> &Arc<Coordinator> {
+        &self.inner.components.coordinator
+    }
+
+    /// The known nodes and their addresses.
+    pub fn membership(&self) -> &Arc<Membership> {
+        &self.inner.components.membership
+    }
+
+    /// The invitations that this node has issued.
+    pub(crate) fn invitations(&self) -> &Invitations {
+        &self.inner.components.invitations
+    }
+
+    /// The data directory.
+    pub fn data_folder(&self) -> &Path {
+        &self.inner.components.data_folder
+    }
+
+    /// Locks the file of staged layout changes.
+    pub(crate) fn staging(&self) -> MutexGuard<'_, ()> {
+        self.inner.staging.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Marks the node as ready for clients. This has no effect once the node is stopping.
+    pub fn enter_serving(&self) {
+        self.inner.stage.send_if_modified(|stage| {
+            let is_new = *stage == Stage::Starting;
+            if is_new {
+                *stage = Stage::Serving;
+            }
+            is_new
+        });
+    }
+
+    /// Marks the node as no longer accepting requests.
+    pub fn enter_stopping(&self) {
+        self.inner.stage.send_replace(Stage::Stopping);
+    }
+
+    /// Waits until a majority of every partition is connected.
+    pub async fn until_connected(&self) {
+        self.inner
+            .components
+            .mesh
+            .until(|peers| self.describe_unavailable(peers).is_none())
+            .await;
+    }
+
+    /// The response of `/health`. It is public, so it reveals no files, names or addresses.
+    pub async fn health_report(&self) -> HealthReport {
+        let survey = self.survey().await;
+        let (known, now) = (self.layouts(), self.survey_time());
+        let is_away = health::is_storage_away(&known.peer.knowledge, |key| self.is_connected(key));
+        let HealthStatus { state, reason } = health_status(self.readiness());
+        HealthReport {
+            serving: state == HealthState::Well,
+            // The report is public, so it does not identify the node.
+            reason: reason.replace(&self.inner.components.name.to_string(), "ID"),
+            redundancy: health::redundancy(survey.as_deref(), now, known.newest(), is_away),
+        }
+    }
+
+    /// Whether the node can serve.
+    pub fn health(&self) -> Health {
+        if let Err(error) = self.inner.components.rows.check() {
+            tracing::debug!(%error, "unwell");
+            return Health::Unwell("the row store of this node is closed; see its log for the cause\n".to_owned());
+        }
+        let standing = &self.inner.components.standing;
+        if let Some(cause) = standing.refusal_cause() {
+            return Health::Unwell(format!("{}\n", cause.summary()));
+        }
+        if let Some(fenced) = self.layouts().fenced() {
+            return Health::Unwell(format!("{fenced}\n"));
+        }
+        let unavailable = self
+            .describe_unavailable(&self.inner.components.mesh.status())
+            .or_else(|| standing.clock_differs_us().map(clock_skew_message));
+        let stage = *self.inner.stage.borrow();
+        match (stage, unavailable) {
+            (Stage::Starting, None) => Health::Unwell("starting\n".to_owned()),
+            (Stage::Starting, Some(reason)) => Health::Unwell(format!("starting: {reason}\n")),
+            (Stage::Stopping, _) => Health::Unwell("stopping\n".to_owned()),
+            (Stage::Serving, Some(reason)) => Health::Unwell(format!("{reason}\n")),
+            (Stage::Serving, None) => Health::Well("ok\n".to_owned()),
+        }
+    }
+
+    /// The incomplete multipart uploads, once they have been counted.
+    pub fn uploads(&self) -> Option<UploadsStatus> {
+        uploads::status(self.store(), self.now_ms())
+    }
+
+    /// The state of this node's webhook queues.
+    pub fn webhooks(&self) -> Vec<WebhookStatus> {
+        self.store().events().map_or_else(Vec::new, |events| events.status())
+    }
+
+    /// The reason why the peers reject this node. It is not among the warnings, because it has already been logged.
+    fn refusal(&self) -> Option<String> {
+        self.inner.components.standing.refused().map(|why| why.to_string())
+    }
+
+    /// The conditions on this node that need an operator's attention.
+    pub async fn warnings(&self) -> Vec<String> {
+        let components = &self.inner.components;
+        let double = components.membership.double();
+        let mut warnings: Vec<String> = double
+            .map(|other| duplicate_node_warning(&other, &components.membership.mine()))
+            .into_iter()
+            .collect();
+        let trust = components.coordinator.replica.dates().trust;
+        warnings.extend(super::clock::warning(trust, components.env.clock.wall_us()));
+        warnings.extend(corrupt_rows(&components.coordinator.replica.repairs().corrupt.get()));
+        warnings.extend(
+            trellis_cluster::older_nodes(&components.coordinator)
+                .iter()
+                .filter_map(rejected_node),
+        );
+        let recovery = components.coordinator.replica.repairs().recovery.report();
+        warnings.extend(recovery.map(|report| report.to_string()));
+        warnings.extend(paused_lifecycles(&components.store.paused_lifecycles()));
+        warnings.extend(missing_objects(components.coordinator.recovery.losses()));
+        let (mounted, data) = (self.inner.mounted, components.data_folder.clone());
+        let check = move || [mounted.warning(&data), descriptors::warning()];
+        warnings.extend(tokio::task::spawn_blocking(check).await.into_iter().flatten().flatten());
+        warnings
+    }
+
+    /// Sleeps on the node's clock.
+    pub(super) async fn pause(&self, pause: Duration) {
+        self.inner.components.env.clock.sleep(pause).await;
+    }
+
+    /// The time since the node started.
+    pub(crate) fn uptime(&self) -> Duration {
+        let now = self.inner.components.env.clock.monotonic();
+        now.saturating_sub(self.inner.started)
+    }
+
+    /// Generates `N` random bytes in hexadecimal.
+    pub(crate) fn random_hex<const N: usize>(&self) -> String {
+        let mut random = [0; N];
+        self.inner.components.env.random.fill(&mut random);
+        hex(&random)
+    }
+
+    /// Milliseconds since the Unix epoch.
+    pub fn now_ms(&self) -> u64 {
+        self.inner.components.env.clock.wall_us() / 1000
+    }
+
+    /// A recent survey of the cluster's redundancy, or `None` if no survey has finished yet.
+    pub(crate) async fn survey(&self) -> Option<Arc<Survey>> {
+        self.survey_within(survey::QUICK).await
+    }
+
+    /// This node's report on its own replicas.
+    pub fn evidence(&self) -> ReplicaReport {
+        let (coordinator, env) = (self.coordinator(), &self.inner.components.env);
+        coordinator.replica.repairs().evidence(env, &self.layouts())
+    }
+
+    /// Waits at most this long for a survey. Load balancers and monitoring poll every node, and a survey queries all nodes, so
+    /// a large cluster reuses it for longer.
+    async fn survey_within(&self, wait: Duration) -> Option<Arc<Survey>> {
+        let surveys = &self.inner.surveys;
+        match surveys.fresh(self.survey_time(), self.layouts().newest()) {
+            Some(survey) => Some(survey),
+            None => surveys.newest(self.coordinator(), wait).await,
+        }
+    }
+
+    /// The time at which the age of a survey is evaluated: the present, less the extra age that the size of the
+    /// cluster allows.
+    fn survey_time(&self) -> Duration {
+        let extra = survey::FRESH * (fanout::rotation_rounds(self.layouts().peer_count()) - 1);
+        self.inner.components.env.clock.monotonic().saturating_sub(extra)
+    }
+
+    /// The partitions that cannot migrate because they have no reachable quorum, if there are any.
+    pub fn stuck(&self) -> Option<Stuck> {
+        let known = self.layouts();
+        let unavailable = self.out_of_reach(&known, &self.up(&self.inner.components.mesh.status()))?;
+        let away = unavailable.missing.iter().filter_map(|node| member(&known, *node));
+        Some(Stuck {
+            partitions: unavailable.partitions as u64,
+            of: known
+                .peer
+                .knowledge
+                .newest()
+                .map_or(0, |newest| newest.assignment.len() as u64),
+            away: away.map(NodeName::of).collect(),
+        })
+    }
+
+    /// This node and its connected peers.
+    fn up(&self, peers: &[PeerStatus]) -> BTreeSet<PeerId> {
+        let up = peers.iter().filter(|peer| peer.is_connected()).map(|peer| peer.peer);
+        up.chain([self.inner.components.name.key]).collect()
+    }
+
+    fn out_of_reach(&self, known: &Arc<LayoutSnapshot>, up: &BTreeSet<PeerId>) -> Option<UnavailablePartitions> {
+        let is_up = |node| member(known, node).is_some_and(|member| up.contains(&PeerId(member.key)));
+        self.quorums(known).find_unavailable(is_up)
+    }
+
+    /// Describes the partitions that have no reachable quorum, if there are any.
+    fn describe_unavailable(&self, peers: &[PeerStatus]) -> Option<String> {
+        let (known, up) = (self.layouts(), self.up(peers));
+        let (knowledge, unavailable) = (&known.peer.knowledge, self.out_of_reach(&known, &up)?);
+        let advice = match up.len() {
+            1 if peers.iter().any(PeerStatus::disagrees) => {
+                "; other nodes respond, but are incompatible with this node: `trellis status` shows why".to_owned()
+            }
+            1 => format!(
+                "; no known node responds. If all of them have moved or were replaced, run `trellis node connect \
+                 {}@HOST:PORT` on one of them, with this node's address",
+                self.inner.components.name
+            ),
+            _ => String::new(),
+        };
+        Some(format!(
+            "too few replicas are reachable: {} of {} partitions have no quorum (unreachable nodes: {}){advice}",
+            unavailable.partitions,
+            knowledge.newest().map_or(0, |newest| newest.assignment.len()),
+            unavailable.missing.len()
+        ))
+    }
+
+    /// Returns the cached quorums, and recomputes them if the layout knowledge has changed.
+    fn quorums(&self, known: &Arc<LayoutSnapshot>) -> Arc<Quorums> {
+        let mut cached = self.inner.quorums.lock().unwrap_or_else(PoisonError::into_inner);
+        match &*cached {
+            Some((of, quorums)) if Arc::ptr_eq(of, known) => quorums.clone(),
+            Some(_) | None => {
+                let quorums = Arc::new(Quorums::of(&known.peer.knowledge));
+                *cached = Some((known.clone(), quorums.clone()));
+                quorums
+            }
+        }
+    }
+
+    /// All nodes of the newest layout, and all other known nodes.
+    pub fn nodes(&self) -> Vec<NodeStatus> {
+        let components = &self.inner.components;
+        nodes(
+            &self.layouts().peer.knowledge,
+            &components.membership.known(),
+            &components.membership.mine(),
+            &components.mesh.status(),
+        )
+    }
+
+    /// The current layout knowledge.
+    pub fn layouts(&self) -> Arc<LayoutSnapshot> {
+        self.coordinator().layouts().now()
+    }
+
+    /// Whether a node is reachable. This node always is.
+    pub fn is_connected(&self, key: PeerId) -> bool {
+        let components = &self.inner.components;
+        key == components.name.key || components.mesh.is_connected(key)
+    }
+}
+
+fn clock_skew_message(ahead_us: i64) -> String {
+    let (ms, direction) = (
+        ahead_us.unsigned_abs() / 1000,
+        if ahead_us > 0 { "behind" } else { "ahead of" },
+    );
+    format!(
+        "the clock of this node is {direction} most other nodes' by {ms} ms or more: it coordinates no writes until the \
+         clock is corrected (`timedatectl` shows whether it is synchronised)"
+    )
+}
+
+/// Looks up a node in the newest layout that includes it.
+fn member(known: &LayoutSnapshot, node: NodeId) -> Option<&Member> {
+    let mut layouts = known.peer.knowledge.newest_first();
+    layouts.find_map(|layout| layout.member(node))
+}
+
+fn health_status(health: Health) -> HealthStatus {
+    let (state, reason) = match health {
+        Health::Well(reason) => (HealthState::Well, reason),
+        Health::Unwell(reason) => (HealthState::Unwell, reason),
+    };
+    let reason = reason.trim_end().to_owned();
+    HealthStatus { state, reason }
+}

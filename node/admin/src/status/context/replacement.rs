@@ -1,0 +1,41 @@
+//! Keeps a node that was restarted with an empty disk from counting as ready.
+//!
+//! An orchestrator takes the next node down as soon as this one is ready. That would leave partitions without a quorum,
+//! or lose their last replicas if the next node's disk is also wiped.
+
+use trellis_config::membership::discovery::was_discovered;
+use trellis_s3api::front::Health;
+
+use super::AdminContext;
+use crate::status::no_role::NoRole;
+
+const REASON: &str = "this node has the address of a node whose replicas have not been restored yet; run `trellis \
+    status` for the next steps\n";
+
+impl AdminContext {
+    /// Whether the node can serve, and is not waiting for the data of a lost node.
+    pub(super) fn readiness(&self) -> Health {
+        match self.health() {
+            // Nodes that are set up by hand have an operator who decides when to continue.
+            Health::Well(_) if self.has_predecessor() && was_discovered(&self.inner.components.data_folder) => {
+                Health::Unwell(REASON.to_owned())
+            }
+            health @ (Health::Well(_) | Health::Unwell(_)) => health,
+        }
+    }
+
+    /// Whether an active layout relies on another node at this node's address.
+    fn has_predecessor(&self) -> bool {
+        let (membership, known) = (&self.inner.components.membership, self.layouts());
+        let own = membership.mine().addresses;
+        membership.known().iter().any(|node| {
+            let is_active = || {
+                matches!(
+                    NoRole::of(&known.peer.knowledge, node.name.id()),
+                    None | Some(NoRole::Leaving)
+                )
+            };
+            node.addresses.first().is_some_and(|address| own.contains(address)) && is_active()
+        })
+    }
+}

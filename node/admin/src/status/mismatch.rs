@@ -1,0 +1,152 @@
+//! Detects that this node differs from the others in a setting that must match across the cluster.
+//!
+//! On a misconfigured node, all peers appear to have failed. The status therefore states that this node is the one that
+//! differs, and what to correct.
+
+use serde::{Deserialize, Serialize};
+use trellis_link::HandshakeError;
+
+use super::{LinkState, NodeRole, NodeStatus};
+
+/// A setting that must match on all nodes of a cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ClusterSetting"))]
+#[serde(rename_all = "kebab-case")]
+pub enum ClusterSetting {
+    /// The contents of the file that `cluster_secret_file` names.
+    ClusterSecret,
+    /// The `[initial_layout]` section of the configuration, except for addresses.
+    InitialLayout,
+    /// The version of the protocol between nodes.
+    Version,
+    /// The system time.
+    Clock,
+}
+
+/// A setting in which this node differs from the other nodes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "SettingMismatch"))]
+pub struct SettingMismatch {
+    /// The setting that differs.
+    pub what: ClusterSetting,
+    /// A human-readable description of the next step.
+    pub advice: String,
+}
+
+impl ClusterSetting {
+    /// The setting that caused a handshake to fail, if a mismatch was the cause.
+    pub fn of(failure: &HandshakeError) -> Option<Self> {
+        match failure {
+            HandshakeError::SecretDiffers => Some(ClusterSetting::ClusterSecret),
+            HandshakeError::ClusterDiffers { .. } => Some(ClusterSetting::InitialLayout),
+            HandshakeError::VersionDiffers { .. } => Some(ClusterSetting::Version),
+            HandshakeError::Io(_)
+            | HandshakeError::TimedOut
+            | HandshakeError::WrongKey(_)
+            | HandshakeError::Refused(_)
+            | HandshakeError::Tls(_)
+            | HandshakeError::Malformed => None,
+        }
+    }
+
+    /// The next step on the node that differs.
+    fn advice(self) -> &'static str {
+        match self {
+            ClusterSetting::ClusterSecret => {
+                "copy the file named by cluster_secret_file from another node, and restart this node"
+            }
+            ClusterSetting::InitialLayout => {
+                "copy [initial_layout] from the configuration of another node, and restart this node"
+            }
+            ClusterSetting::Version => "install the version of Trellis that the other nodes run, and restart this node",
+            ClusterSetting::Clock => {
+                "set the clock of this machine (`timedatectl` shows whether it is synchronised); no restart is needed"
+            }
+        }
+    }
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            ClusterSetting::ClusterSecret => "cluster secret",
+            ClusterSetting::InitialLayout => "initial layout",
+            ClusterSetting::Version => "version",
+            ClusterSetting::Clock => "clock",
+        }
+    }
+}
+
+/// Determines whether this node is the misconfigured one. Except for the clock, it is not if any node with a role is
+/// connected to it.
+pub(crate) fn find_mismatch(nodes: &[NodeStatus], is_clock_wrong: bool) -> Option<SettingMismatch> {
+    let others = || {
+        let has_role = |node: &&NodeStatus| node.role != NodeRole::None && node.state != LinkState::ThisNode;
+        nodes.iter().filter(has_role)
+    };
+    if is_clock_wrong {
+        return Some(of(ClusterSetting::Clock, "that of most other nodes"));
+    }
+    if others().any(|node| node.state == LinkState::Connected) {
+        return None;
+    }
+    let mut differing = others().filter_map(|node| node.differs);
+    let what = differing.next()?;
+    let more = differing.filter(|other| *other == what).count();
+    match (more, others().count()) {
+        (0, 1) => Some(of(what, "that of the other node")),
+        // With only one differing peer, it is unclear which of the two nodes is wrong.
+        (0, _) => None,
+        _ => Some(of(what, "that of all nodes that respond")),
+    }
+}
+
+fn of(what: ClusterSetting, others: &str) -> SettingMismatch {
+    SettingMismatch {
+        what,
+        advice: format!(
+            "the {} of this node differs from {others}: {}",
+            what.name(),
+            what.advice()
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn node(state: LinkState, differs: Option<ClusterSetting>) -> NodeStatus {
+        NodeStatus {
+            id: String::new(),
+            role: NodeRole::Storage,
+            no_role: None,
+            zone: String::new(),
+            capacity_bytes: 0,
+            tags: Vec::new(),
+            name: String::new(),
+            host: None,
+            address: None,
+            state,
+            round_trip_ms: None,
+            last_heard_ms: None,
+            connections_lost: 0,
+            problem: None,
+            differs,
+            answered_by: None,
+        }
+    }
+
+    #[test]
+    fn mismatch_is_reported_only_by_the_node_that_differs_from_all_peers() {
+        let secret = Some(ClusterSetting::ClusterSecret);
+        let me = || node(LinkState::ThisNode, None);
+        let differing = || node(LinkState::Failing, secret);
+        let what = |nodes: Vec<NodeStatus>| find_mismatch(&nodes, false).map(|odd| odd.what);
+        assert_eq!(what(vec![me(), differing(), differing()]), secret);
+        assert_eq!(what(vec![me(), differing(), node(LinkState::Connected, None)]), None);
+        assert_eq!(what(vec![me(), differing(), node(LinkState::Failing, None)]), None);
+        assert_eq!(what(vec![me(), differing()]), secret);
+        assert_eq!(what(vec![me(), node(LinkState::Failing, None)]), None);
+        let wrong = find_mismatch(&[me(), node(LinkState::Connected, None)], true).unwrap();
+        assert!(wrong.advice.contains("timedatectl"), "{wrong:?}");
+    }
+}

@@ -1,0 +1,160 @@
+//! Runs disk measurements, which can be slow or hang, without blocking their callers.
+
+use std::time::Duration;
+
+use tokio::sync::Semaphore;
+use trellis_env::Env;
+
+use crate::sync::{Arc, Mutex, PoisonError};
+
+/// An expensive measurement is cached for this multiple of its duration, so that it uses at most 1% of the disk's time.
+const CACHE_TIME_FACTOR: u32 = 99;
+
+/// Returns a fresh measurement, or the previous one after a timeout. Only one measurement runs at a time, so a hung
+/// disk blocks a single thread regardless of the number of callers.
+pub(crate) struct Sampler<T> {
+    last: Arc<Mutex<Option<Measurement<T>>>>,
+    permit: Arc<Semaphore>,
+}
+
+#[derive(Clone)]
+struct Measurement<T> {
+    value: T,
+    /// The monotonic time until which `measure_throttled` reuses this value.
+    due: Duration,
+}
+
+impl<T> Default for Sampler<T> {
+    fn default() -> Self {
+        Sampler {
+            last: Arc::default(),
+            permit: Arc::new(Semaphore::new(1)),
+        }
+    }
+}
+
+impl<T: Clone + Send + 'static> Sampler<T> {
+    /// Like [`Self::measure`], for expensive measurements. The result is cached for a time proportional to the duration
+    /// of the measurement.
+    pub(crate) async fn measure_throttled(
+        &self,
+        env: &Env,
+        within: Duration,
+        read: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        let now = env.clock.monotonic();
+        match self.last().filter(|measurement| now < measurement.due) {
+            Some(measurement) => Some(measurement.value),
+            None => self.measure(env, within, read).await,
+        }
+    }
+
+    fn last(&self) -> Option<Measurement<T>> {
+        self.last.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Runs `read` on a blocking thread and returns its result. After the timeout `within`, returns the previous
+    /// result, if there is one.
+    pub(crate) async fn measure(
+        &self,
+        env: &Env,
+        within: Duration,
+        read: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        let (last, permit, clock) = (self.last.clone(), self.permit.clone(), env.clock.clone());
+        let refresh = async move {
+            let permit = permit.acquire_owned().await;
+            let task = tokio::task::spawn_blocking(move || {
+                let started = clock.monotonic();
+                let value = read();
+                let now = clock.monotonic();
+                let due = now + now.saturating_sub(started) * CACHE_TIME_FACTOR;
+                *last.lock().unwrap_or_else(PoisonError::into_inner) = Some(Measurement { value, due });
+                drop(permit);
+            });
+            // The blocking task continues even if the caller times out.
+            let _ = task.await;
+        };
+        let _ = env.timeout(within, refresh).await;
+        self.last().map(|measurement| measurement.value)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use trellis_env::{Boxed, Clock};
+
+    use super::*;
+    use std::sync::mpsc;
+
+    #[tokio::test]
+    async fn hung_measurement_returns_the_previous_value() {
+        let (env, sampler) = (Env::real(), Sampler::default());
+        let (long_timeout, short_timeout) = (Duration::from_secs(60), Duration::from_millis(1));
+        assert_eq!(sampler.measure(&env, long_timeout, || 1).await, Some(1));
+        let (release, hangs) = mpsc::channel::<()>();
+        let hang = move || {
+            let _ = hangs.recv();
+            2
+        };
+        assert_eq!(
+            sampler.measure(&env, short_timeout, hang).await,
+            Some(1),
+            "the previous value"
+        );
+        assert_eq!(
+            sampler.measure(&env, short_timeout, || 3).await,
+            Some(1),
+            "one measurement at a time"
+        );
+        drop(release);
+        assert_eq!(sampler.measure(&env, long_timeout, || 4).await, Some(4));
+    }
+
+    /// A clock that the test advances.
+    #[derive(Default)]
+    struct ManualClock(Mutex<Duration>);
+
+    impl ManualClock {
+        fn advance(&self, by: Duration) {
+            *self.0.lock().unwrap() += by;
+        }
+    }
+
+    impl Clock for ManualClock {
+        fn wall_us(&self) -> u64 {
+            0
+        }
+
+        fn monotonic(&self) -> Duration {
+            *self.0.lock().unwrap()
+        }
+
+        fn sleep(&self, _: Duration) -> Boxed<'static, ()> {
+            Box::pin(std::future::pending())
+        }
+    }
+
+    #[tokio::test]
+    async fn slow_measurement_is_cached_in_proportion_to_its_duration() {
+        let clock = Arc::new(ManualClock::default());
+        let env = Env {
+            clock: clock.clone(),
+            ..Env::real()
+        };
+        let (sampler, second) = (Sampler::default(), Duration::from_secs(1));
+        let count = |measurement: u32| {
+            let (clock, env, sampler) = (clock.clone(), &env, &sampler);
+            let read = move || {
+                clock.advance(second);
+                measurement
+            };
+            async move { sampler.measure_throttled(env, second, read).await }
+        };
+        assert_eq!(count(1).await, Some(1));
+        clock.advance(98 * second);
+        assert_eq!(count(2).await, Some(1));
+        clock.advance(second);
+        assert_eq!(count(3).await, Some(3));
+    }
+}

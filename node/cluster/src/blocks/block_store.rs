@@ -1,0 +1,498 @@
+//! The block store of one node: all changes to block references and block data go through [`BlockStore`].
+//!
+//! Each operation holds the block's lock from start to finish, even if the caller is cancelled. A reference is
+//! therefore never added between the check for references and the deletion. [`trellis_spec::block`] defines the rules.
+
+mod corrupt;
+mod data;
+mod error;
+mod free_space;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+
+use tokio::sync::oneshot;
+use trellis_env::Env;
+use trellis_spec::block::{
+    Data, Dead, DropOutcome, ReferenceState, StoreEvent, StorePayload, StoreReply, StoreStep, drop_reference, dropped,
+    removable,
+};
+use trellis_spec::digest::leaves::Extent;
+use trellis_spec::layout::Partition;
+use trellis_spec::peer::CallReply;
+use trellis_spec::row::{BlockName, BlockReference, VersionId};
+use trellis_spec::trace::{DeleteStep, Record, Release, ReleaseStep};
+use trellis_storage::{Block, BlockNames, Blocks, BlocksError, Rows};
+
+use super::presence::{LocalCopy, LocalReference};
+use super::references::{MarkedBlock, References};
+use super::suspects::SuspectBlocks;
+use super::traced;
+use crate::common::key_locks::KeyLocks;
+use crate::common::keyspace::CellsError;
+use crate::trace::Recorder;
+use free_space::SpaceTracker;
+
+pub(crate) use error::BlockStoreError;
+
+/// The result of an attempt to delete a block.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DeleteOutcome {
+    /// The data and the deletion mark were removed.
+    Done,
+    /// The data stays: it is referenced again, its grace period has not ended, or its disk is unavailable.
+    Kept,
+}
+
+/// A handle to the blocks of this node. Clones share the same blocks and locks.
+#[derive(Clone)]
+pub struct BlockStore {
+    env: Env,
+    inner: Arc<Inner>,
+}
+
+/// The number of block sizes in one disk lookup. Client reads can be queued behind one such lookup.
+const LOOKUP_BLOCKS: usize = 32;
+
+fn copy(size: &Result<Option<u64>, BlocksError>) -> LocalCopy {
+    match size {
+        Ok(Some(bytes)) => LocalCopy::Here(*bytes),
+        Ok(None) => LocalCopy::Absent,
+        Err(_) => LocalCopy::Unknown,
+    }
+}
+
+struct Inner {
+    references: References,
+    rows: Arc<dyn Rows>,
+    blocks: Arc<dyn Blocks>,
+    locks: KeyLocks,
+    /// Referenced blocks whose data may be missing.
+    suspects: SuspectBlocks,
+    space: SpaceTracker,
+    /// The trace recorder, if tracing is enabled.
+    recorder: OnceLock<Arc<Recorder>>,
+}
+
+impl BlockStore {
+    pub fn new(env: Env, rows: Arc<dyn Rows>, blocks: Arc<dyn Blocks>) -> Self {
+        let inner = Inner {
+            references: References::new(rows.clone()),
+            rows,
+            blocks,
+            locks: KeyLocks::new(),
+            suspects: SuspectBlocks::default(),
+            space: SpaceTracker::default(),
+            recorder: OnceLock::new(),
+        };
+        BlockStore {
+            env,
+            inner: Arc::new(inner),
+        }
+    }
+
+    /// Records all further decisions in a trace.
+    pub fn record_to(&self, recorder: &Arc<Recorder>) {
+        // A process has only one recorder.
+        let _ = self.inner.recorder.set(recorder.clone());
+    }
+
+    /// The references, for scans.
+    pub fn references(&self) -> &References {
+        &self.inner.references
+    }
+
+    /// Stores a reference, and the block's data if it is supplied.
+    pub async fn keep(
+        &self,
+        partition: Partition,
+        reference: BlockReference,
+        block: Option<Block>,
+    ) -> Result<CallReply, BlockStoreError> {
+        let (inner, env) = (self.inner.clone(), self.env.clone());
+        self.run_to_completion("keep a block", async move {
+            let kept = inner.keep(partition, &reference, block).await;
+            if let Ok(reply) = &kept {
+                inner.space.record(reply, env.clock.monotonic());
+            }
+            kept
+        })
+        .await
+    }
+
+    /// Reads the next `limit` references of a partition, and returns those in `extent` with the state of their data on
+    /// disk. Also returns the position at which to continue.
+    pub(crate) async fn local_references(
+        &self,
+        partition: Partition,
+        after: Option<(BlockName, VersionId)>,
+        limit: usize,
+        extent: &Extent,
+    ) -> Result<(Vec<LocalReference>, Option<(BlockName, VersionId)>), BlockStoreError> {
+        let (mut references, next, written_at) = self.inner.references.after(partition, after, limit)?;
+        references.retain(|reference| extent.has(&reference.block.0));
+        let found = self.inner.with_data(references).await;
+        self.inner.durable(written_at).await?;
+        Ok((found, next))
+    }
+
+    /// The suspect blocks that match `among`, are referenced in this partition, and are not on disk.
+    pub async fn missing(
+        &self,
+        partition: Partition,
+        among: impl Fn(&BlockName) -> bool,
+    ) -> Result<Vec<BlockName>, BlockStoreError> {
+        let names = self.inner.suspects.among(among);
+        let mut missing = Vec::new();
+        for chunk in names.chunks(LOOKUP_BLOCKS) {
+            for (name, copy) in self.inner.look_up(chunk.to_vec()).await {
+                let is_missing = !matches!(copy, LocalCopy::Here(_));
+                if is_missing && self.inner.references.held(partition, name)?.value == ReferenceState::Referenced {
+                    missing.push(name);
+                }
+            }
+        }
+        Ok(missing)
+    }
+
+    /// Records that a block's data was not found. Returns whether the block is newly suspect.
+    pub fn suspect(&self, block: BlockName) -> bool {
+        self.inner.suspects.not_found(block)
+    }
+
+    /// The first `limit` block hashes that follow `after`.
+    pub async fn names(&self, after: Option<BlockName>, limit: usize) -> Result<BlockNames, BlocksError> {
+        self.inner.blocks.list(after, limit).await
+    }
+
+    /// Moves a block to its assigned disk, if the node has several disks and the block is on another one.
+    pub(crate) async fn rebalance(&self, name: BlockName) -> Result<(), BlockStoreError> {
+        if !self.inner.blocks.is_spread() {
+            return Ok(());
+        }
+        let inner = self.inner.clone();
+        self.run_to_completion("rebalance a block", async move {
+            let _lock = inner.locks.take(&name.0).await;
+            Ok(inner.blocks.rebalance(name).await?)
+        })
+        .await
+    }
+
+    /// Whether a block's data is available locally. The data is not read.
+    pub async fn data(&self, name: BlockName) -> Data {
+        match self.inner.blocks.has(name).await {
+            Ok(true) => Data::Verified,
+            Ok(false) | Err(_) => Data::Absent,
+        }
+    }
+
+    /// Whether fetching a block is worthwhile. It is not if the disks were full a moment ago.
+    pub(crate) fn may_fetch(&self) -> bool {
+        self.inner.space.may_fetch(self.env.clock.monotonic())
+    }
+
+    /// Fails if no disk accepts new blocks.
+    pub(crate) fn check_open(&self) -> Result<(), BlockStoreError> {
+        Ok(self.inner.blocks.check_open()?)
+    }
+
+    /// Whether a disk that may hold blocks is unavailable.
+    pub(crate) fn has_unavailable_disk(&self) -> bool {
+        self.inner.blocks.is_disk_away()
+    }
+
+    /// Whether this reference is stored.
+    pub fn refers(&self, partition: Partition, reference: &BlockReference) -> Result<bool, CellsError> {
+        self.inner.references.has(partition, reference)
+    }
+
+    /// Whether any reference of the partition is stored.
+    pub fn has_any(&self, partition: Partition) -> Result<bool, CellsError> {
+        let (references, _, _) = self.inner.references.after(partition, None, 1)?;
+        Ok(!references.is_empty())
+    }
+
+    /// Drops all references of a partition that this node has left, and stops if `may_leave` becomes false. The data is
+    /// deleted after the grace period.
+    pub async fn leave(
+        &self,
+        partition: Partition,
+        may_leave: impl Fn() -> bool + Clone + Send + Sync + 'static,
+    ) -> Result<(), BlockStoreError> {
+        const STEP_REFERENCES: usize = 256;
+        loop {
+            let (references, _, _) = self.inner.references.after(partition, None, STEP_REFERENCES)?;
+            if references.is_empty() {
+                return Ok(());
+            }
+            let (inner, now_us, may_leave) = (self.inner.clone(), self.env.clock.wall_us(), may_leave.clone());
+            let left = self.run_to_completion("leave a partition", async move {
+                for reference in &references {
+                    if !inner.leave(partition, reference, now_us, &may_leave).await? {
+                        return Ok(false);
+                    }
+                }
+                Ok(true)
+            });
+            if !left.await? {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Drops a reference whose version is proven dead. No read of that version has started since `since_us`.
+    pub(crate) async fn drop_reference(
+        &self,
+        partition: Partition,
+        reference: BlockReference,
+        dead: Dead,
+        since_us: u64,
+    ) -> Result<DropOutcome, BlockStoreError> {
+        let inner = self.inner.clone();
+        self.run_to_completion("drop a reference", async move {
+            inner.drop_reference(partition, &reference, &dead, since_us).await
+        })
+        .await
+    }
+
+    /// Deletes a marked block's data if its grace period has ended and it has no references.
+    pub async fn delete(
+        &self,
+        marked: MarkedBlock,
+        now_us: u64,
+        grace_us: u64,
+    ) -> Result<DeleteOutcome, BlockStoreError> {
+        let inner = self.inner.clone();
+        self.run_to_completion("delete a block", async move {
+            inner.delete(marked.partition, marked.block, now_us, grace_us).await
+        })
+        .await
+    }
+
+    /// Runs `work` in a separate task, so that it finishes even if the caller is cancelled.
+    async fn run_to_completion<T: Send + 'static>(
+        &self,
+        name: &'static str,
+        work: impl Future<Output = Result<T, BlockStoreError>> + Send + 'static,
+    ) -> Result<T, BlockStoreError> {
+        let (done, reply) = oneshot::channel();
+        let task = async move {
+            let result = work.await;
+            // The caller may have stopped waiting.
+            let _ = done.send(result);
+        };
+        self.env.spawner.spawn(name, Box::pin(task));
+        reply.await.map_err(|_| BlockStoreError::Stopping)?
+    }
+}
+
+impl Inner {
+    async fn keep(
+        &self,
+        partition: Partition,
+        reference: &BlockReference,
+        block: Option<Block>,
+    ) -> Result<CallReply, BlockStoreError> {
+        let _lock = self.locks.take(&reference.block.0).await;
+        self.suspects.storing(reference.block);
+        let kept = self.store(partition, reference, block).await;
+        match &kept {
+            Ok(CallReply::Stored) => self.suspects.remove(reference.block),
+            Ok(_) | Err(_) => self.suspects.not_stored(reference.block),
+        }
+        kept
+    }
+
+    /// The caller must hold the block's lock.
+    async fn store(
+        &self,
+        partition: Partition,
+        reference: &BlockReference,
+        block: Option<Block>,
+    ) -> Result<CallReply, BlockStoreError> {
+        let brought = block.as_ref().map_or(StorePayload::Nothing, |_| StorePayload::Data);
+        let mut block = block;
+        let recorder = self.recorder.get().map(Arc::as_ref);
+        let mut storing = traced::storing(recorder, partition, reference, brought);
+        let mut step = storing.step();
+        let kept = loop {
+            let event = match step {
+                StoreStep::Refer => {
+                    self.rows.ready().await.map_err(CellsError::from)?;
+                    let position = self.references.refer(partition, reference)?;
+                    self.durable(position).await?;
+                    StoreEvent::Done(step)
+                }
+                StoreStep::Fill => {
+                    if let Some(block) = block.take() {
+                        match self.blocks.put(block).await {
+                            Err(BlocksError::Full { .. }) => return Ok(CallReply::Full),
+                            put => put?,
+                        }
+                    }
+                    StoreEvent::Done(step)
+                }
+                StoreStep::Look => StoreEvent::Looked(self.verify(reference.block).await),
+                StoreStep::Answer(kept) => break kept,
+            };
+            step = storing.on(event);
+        };
+        storing.on(StoreEvent::Answered(kept));
+        Ok(match kept {
+            StoreReply::Both => CallReply::Stored,
+            StoreReply::NeedData => CallReply::NeedData,
+            StoreReply::Neither => CallReply::Failed,
+        })
+    }
+
+    /// Pairs references with the local state of their data.
+    async fn with_data(&self, references: Vec<BlockReference>) -> Vec<LocalReference> {
+        let mut found = Vec::with_capacity(references.len());
+        for chunk in references.chunks(LOOKUP_BLOCKS) {
+            let names = chunk.iter().map(|reference| reference.block).collect();
+            let copies = self.look_up(names).await;
+            found.extend(chunk.iter().map(|reference| LocalReference {
+                copy: copies.get(&reference.block).copied().unwrap_or(LocalCopy::Unknown),
+                reference: reference.clone(),
+            }));
+        }
+        found
+    }
+
+    /// Looks up the sizes of these blocks on disk.
+    async fn look_up(&self, names: Vec<BlockName>) -> BTreeMap<BlockName, LocalCopy> {
+        let sizes = self.blocks.sizes(names.clone()).await;
+        let looked_up: BTreeMap<BlockName, LocalCopy> = names.into_iter().zip(sizes.iter().map(copy)).collect();
+        let here = looked_up.iter().filter(|(_, copy)| matches!(copy, LocalCopy::Here(_)));
+        here.for_each(|(name, _)| self.suspects.found(*name));
+        looked_up
+    }
+
+    /// Reads and verifies the data instead of only checking that it exists, because a row may refer only to verified
+    /// data.
+    async fn verify(&self, name: BlockName) -> Data {
+        match self.blocks.get(name).await {
+            Ok(Some(_)) => Data::Verified,
+            Ok(None) => Data::Absent,
+            Err(error) => {
+                tracing::error!(%error, "cannot read a block; requesting its data again");
+                Data::Absent
+            }
+        }
+    }
+
+    async fn drop_reference(
+        &self,
+        partition: Partition,
+        reference: &BlockReference,
+        dead: &Dead,
+        now_us: u64,
+    ) -> Result<DropOutcome, BlockStoreError> {
+        self.rows.ready().await.map_err(CellsError::from)?;
+        let _lock = self.locks.take(&reference.block.0).await;
+        let others = self.references.has_others(partition, reference)?;
+        let dropped = dropped(reference, dead, others, now_us);
+        self.remove(partition, reference, dropped)?;
+        self.record(&reference.block, || {
+            Record::Released(ReleaseStep {
+                partition,
+                reference: reference.clone(),
+                why: Release::Dead(dead.subject().clone()),
+                others,
+                now_us,
+                dropped,
+            })
+        });
+        Ok(dropped)
+    }
+
+    /// Applies the decision about a reference.
+    fn remove(&self, partition: Partition, reference: &BlockReference, dropped: DropOutcome) -> Result<(), CellsError> {
+        let mark = match dropped {
+            DropOutcome::Gone => None,
+            DropOutcome::Replaced(mark) => {
+                self.suspects.remove(reference.block);
+                Some(mark)
+            }
+            DropOutcome::Kept => return Ok(()),
+        };
+        self.references.remove(partition, reference, mark)?;
+        Ok(())
+    }
+
+    /// Records a step if the block is traced. The caller must hold the block's lock.
+    fn record(&self, block: &BlockName, record: impl FnOnce() -> Record) {
+        if let Some(recorder) = self.recorder.get().filter(|recorder| recorder.wants(&block.0)) {
+            recorder.record(&record());
+        }
+    }
+
+    /// Evaluates `may_leave` under the lock that also guards new references, so a reference that arrives under a newer
+    /// layout is added afterwards.
+    async fn leave(
+        &self,
+        partition: Partition,
+        reference: &BlockReference,
+        now_us: u64,
+        may_leave: &(impl Fn() -> bool + Sync),
+    ) -> Result<bool, BlockStoreError> {
+        self.rows.ready().await.map_err(CellsError::from)?;
+        let _lock = self.locks.take(&reference.block.0).await;
+        if !may_leave() {
+            return Ok(false);
+        }
+        let others = self.references.has_others(partition, reference)?;
+        let dropped = drop_reference(others, now_us);
+        self.remove(partition, reference, dropped)?;
+        self.record(&reference.block, || {
+            Record::Released(ReleaseStep {
+                partition,
+                reference: reference.clone(),
+                why: Release::Left,
+                others,
+                now_us,
+                dropped,
+            })
+        });
+        Ok(true)
+    }
+
+    /// The removal of the last reference must be durable before the data is deleted. Otherwise a crash could restore a
+    /// reference that has no data.
+    async fn delete(
+        &self,
+        partition: Partition,
+        block: BlockName,
+        now_us: u64,
+        grace_us: u64,
+    ) -> Result<DeleteOutcome, BlockStoreError> {
+        let _lock = self.locks.take(&block.0).await;
+        let held = self.references.held(partition, block)?;
+        let may_go = removable(held.value, now_us, grace_us);
+        self.record(&block, || {
+            Record::Deleted(DeleteStep {
+                partition,
+                block,
+                held: held.value,
+                now_us,
+                grace_us,
+                may_go,
+            })
+        });
+        if !may_go {
+            return Ok(DeleteOutcome::Kept);
+        }
+        self.durable(held.written_at).await?;
+        match self.blocks.remove(block).await {
+            // An unavailable disk may also hold the data, and a read-only one keeps it, so the mark stays.
+            Err(BlocksError::Away { .. } | BlocksError::Closed(_)) => return Ok(DeleteOutcome::Kept),
+            removed => removed?,
+        }
+        self.references.unmark(partition, block)?;
+        Ok(DeleteOutcome::Done)
+    }
+
+    async fn durable(&self, position: trellis_storage::Position) -> Result<(), CellsError> {
+        Ok(self.rows.durable(position).await?)
+    }
+}

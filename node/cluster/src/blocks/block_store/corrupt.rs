@@ -1,0 +1,22 @@
+//! Replaces corrupt references.
+
+use trellis_spec::layout::Partition;
+use trellis_spec::row::BlockReference;
+
+use super::BlockStore;
+use crate::common::keyspace::CellsError;
+
+impl BlockStore {
+    /// Stores `reference` if the row with its block and version is still corrupt.
+    pub(crate) async fn restore_reference(
+        &self,
+        partition: Partition,
+        reference: &BlockReference,
+    ) -> Result<(), CellsError> {
+        let _lock = self.inner.locks.take(&reference.block.0).await;
+        if self.inner.references.is_corrupt(partition, reference) {
+            self.inner.references.refer(partition, reference)?;
+        }
+        Ok(())
+    }
+}

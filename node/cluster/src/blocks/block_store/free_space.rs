@@ -1,0 +1,71 @@
+//! Tracks whether the disks of this node have free space, and estimates the size of blocks.
+
+use std::time::Duration;
+
+use trellis_spec::peer::CallReply;
+use trellis_storage::{BlockName, WriteAdmission};
+
+use super::{BlockStore, LOOKUP_BLOCKS, LocalCopy};
+use crate::sync::{Mutex, MutexGuard, PoisonError};
+
+impl BlockStore {
+    /// Whether the row store rejects new data, or a block was recently rejected for lack of space and none has been
+    /// stored since.
+    pub(crate) fn is_low_on_space(&self) -> bool {
+        self.inner.rows.taking() != WriteAdmission::Everything
+            || self.inner.space.is_low_on_space(self.env.clock.monotonic())
+    }
+
+    /// Estimates the size of a block on disk, as the mean of those of the first [`LOOKUP_BLOCKS`] blocks that are
+    /// stored here.
+    pub(crate) async fn average_block_bytes(&self, mut names: Vec<BlockName>) -> Option<u64> {
+        names.truncate(LOOKUP_BLOCKS);
+        let copies = self.inner.look_up(names).await;
+        let sizes: Vec<u64> = copies
+            .into_values()
+            .filter_map(|copy| match copy {
+                LocalCopy::Here(bytes) => Some(bytes),
+                LocalCopy::Absent | LocalCopy::Unknown => None,
+            })
+            .collect();
+        sizes.iter().sum::<u64>().checked_div(sizes.len() as u64)
+    }
+}
+
+/// When a block was last rejected for lack of space. It is cached because testing the disks again costs the fetch of a
+/// block.
+#[derive(Debug, Default)]
+pub(crate) struct SpaceTracker(Mutex<Option<Duration>>);
+
+impl SpaceTracker {
+    /// After a rejection, no block is fetched for this long.
+    const FETCH_BACKOFF: Duration = Duration::from_secs(4);
+
+    /// After a rejection, the node counts as short of space for this long, because clients may retry.
+    const SHORTAGE_DURATION: Duration = Duration::from_secs(3600);
+
+    /// Records the result of storing a block.
+    pub(crate) fn record(&self, reply: &CallReply, now: Duration) {
+        if matches!(reply, CallReply::Full) {
+            *self.full_at() = Some(now);
+        } else if matches!(reply, CallReply::Stored) {
+            *self.full_at() = None;
+        }
+    }
+
+    /// Whether fetching another block is worthwhile.
+    pub(crate) fn may_fetch(&self, now: Duration) -> bool {
+        let full_at = *self.full_at();
+        full_at.is_none_or(|full_at| now.saturating_sub(full_at) >= Self::FETCH_BACKOFF)
+    }
+
+    /// Whether a block was recently rejected, and none has been stored since.
+    pub(crate) fn is_low_on_space(&self, now: Duration) -> bool {
+        let full_at = *self.full_at();
+        full_at.is_some_and(|full_at| now.saturating_sub(full_at) < Self::SHORTAGE_DURATION)
+    }
+
+    fn full_at(&self) -> MutexGuard<'_, Option<Duration>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

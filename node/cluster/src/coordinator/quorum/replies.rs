@@ -1,0 +1,133 @@
+//! Tracks the parts of replies that an attempt's state machine does not see: rejections, full disks, gates, and the
+//! replicas that missed a write.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use trellis_spec::gate::Gate;
+use trellis_spec::peer::CallReply;
+use trellis_spec::quorum::{NodeId, ReplicaSets, Verdict, Vote};
+use trellis_spec::register::{Reply, Request};
+use trellis_spec::version::Response;
+
+use super::misses::ack_of;
+use crate::inventory::misses::Miss;
+
+/// For each replica that replied to a proposal, whether it stored the value, or why not.
+pub(in crate::coordinator) type Acks = BTreeMap<NodeId, Result<(), Miss>>;
+
+/// The rejections and acknowledgements that one attempt has received.
+#[derive(Default)]
+pub(crate) struct ReplyTracker {
+    round: u32,
+    /// The number of rounds in which a replica may have stored a value.
+    proposals: u32,
+    rejecting: BTreeSet<NodeId>,
+    /// The rejecting replicas whose disks are full.
+    full: BTreeSet<NodeId>,
+    /// The last round that carried a value, and the replies to it.
+    proposal: Option<(u32, Acks)>,
+    pub gate: Gate,
+    /// Whether a gate rejected a request that carried no value. Attempts ignore such a reply.
+    pub(in crate::coordinator) is_gated: bool,
+}
+
+/// Whether a request carries a value.
+pub(in crate::coordinator) fn proposes<V>(request: &Request<V>) -> bool {
+    match request {
+        Request::Read(_) | Request::Prepare { .. } => false,
+        Request::Write(_) | Request::WriteBack(_) | Request::Accept(_) => true,
+    }
+}
+
+impl ReplyTracker {
+    pub(in crate::coordinator) fn next_round(&mut self, round: u32, is_proposal: bool) {
+        self.round = round;
+        if is_proposal {
+            self.proposals += 1;
+            self.proposal = Some((round, BTreeMap::new()));
+        }
+        self.rejecting.clear();
+        self.full.clear();
+    }
+
+    /// Records a reply, and returns whether it contains an input for the attempt.
+    pub(crate) fn record(&mut self, round: u32, node: NodeId, call_reply: &CallReply) -> bool {
+        let proposal = self.proposal.as_mut().filter(|(proposed, _)| *proposed == round);
+        let is_proposal = proposal
+            .map(|(_, acks)| acks.insert(node, ack_of(call_reply)))
+            .is_some();
+        if let Some((gate, is_gated)) = gate_in(call_reply) {
+            self.gate = self.gate.combined(gate);
+            if !is_gated || is_proposal {
+                return true;
+            }
+            self.is_gated |= round == self.round;
+        } else if let CallReply::Refused(refusal) = call_reply {
+            tracing::warn!(?node, ?refusal, "a replica rejected a request");
+        } else if *call_reply == CallReply::Full && round == self.round {
+            self.full.insert(node);
+        }
+        if round == self.round {
+            self.rejecting.insert(node);
+        }
+        false
+    }
+
+    /// Whether any round has carried a value.
+    pub(in crate::coordinator) fn has_proposed(&self) -> bool {
+        self.proposals > 0
+    }
+
+    /// The last round that carried a value and the replies to it so far, if a majority has stored that value.
+    pub(crate) fn acknowledged(self, sets: &ReplicaSets) -> Option<(u32, Acks)> {
+        let (round, acks) = self.proposal?;
+        let vote = |node| match acks.get(&node) {
+            Some(Ok(())) => Vote::Yes,
+            Some(Err(_)) => Vote::No,
+            None => Vote::Open,
+        };
+        (sets.verdict(vote) == Verdict::Reached).then_some((round, acks))
+    }
+
+    /// Whether it is certain that no replica stored anything, because all disks are full.
+    pub(crate) fn is_full(&self, sets: &ReplicaSets) -> bool {
+        self.proposals <= 1 && sets.members().iter().all(|node| self.full.contains(node))
+    }
+
+    /// Whether further waiting is pointless. While all rejections are due to full disks, the remaining replies still
+    /// matter: they distinguish "no space" from an unknown outcome.
+    pub(crate) fn should_give_up(&self, sets: &ReplicaSets) -> bool {
+        let may_be_full = self.proposals <= 1 && self.full == self.rejecting;
+        self.is_quorum_impossible(sets) && (!may_be_full || self.is_full(sets))
+    }
+
+    /// Whether too many replicas have rejected the round for it to reach a quorum.
+    pub(in crate::coordinator) fn is_quorum_impossible(&self, sets: &ReplicaSets) -> bool {
+        let vote = |node| {
+            if self.rejecting.contains(&node) {
+                Vote::No
+            } else {
+                Vote::Open
+            }
+        };
+        sets.verdict(vote) == Verdict::Impossible
+    }
+}
+
+/// The gate in a reply about a row, key or item, and whether the gate rejected the request.
+fn gate_in(call_reply: &CallReply) -> Option<(Gate, bool)> {
+    if let CallReply::Row { reply, gate } = call_reply {
+        return Some((*gate, matches!(reply, Reply::Gated)));
+    }
+    if let CallReply::Items { gate, .. } = call_reply {
+        return Some((*gate, false));
+    }
+    let CallReply::Key { response, gate } = call_reply else {
+        return None;
+    };
+    let is_gated = match response {
+        Response::Current { reply, .. } | Response::Version { reply, .. } => matches!(reply, Reply::Gated),
+        Response::Scan(_) => false,
+    };
+    Some((*gate, is_gated))
+}

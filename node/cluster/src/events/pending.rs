@@ -1,0 +1,118 @@
+//! An in-memory index of this node's undelivered changes, by row. It serves queries about whether an older change of a
+//! row is pending here ([`trellis_spec::events`]).
+
+use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use serde::{Deserialize, Serialize};
+use trellis_env::seeded::NodeRules;
+use trellis_s3api::settings::events::Event;
+use trellis_spec::events::{OrderQuery, OrderReply, PendingChange, serve_query};
+use trellis_spec::stamp::Stamp;
+
+/// A hash of a row's name. After a collision, the events of two rows occasionally wait for each other, which is
+/// harmless.
+type RowHash = u64;
+
+/// A query about whether a node has an older change that must be delivered before this event.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EventQuery {
+    webhook: String,
+    bucket: String,
+    key: String,
+    question: OrderQuery,
+}
+
+impl EventQuery {
+    pub(super) fn of(webhook: &str, event: &Event, question: OrderQuery) -> Self {
+        EventQuery {
+            webhook: webhook.to_owned(),
+            bucket: event.bucket.clone(),
+            key: event.key.clone(),
+            question,
+        }
+    }
+}
+
+/// The row of an event, and its position among the changes of that row.
+#[derive(Clone, Copy)]
+pub(super) struct ChangePosition {
+    row: RowHash,
+    made: Stamp,
+}
+
+impl ChangePosition {
+    pub(super) fn of(event: &Event) -> Self {
+        ChangePosition {
+            row: row(&event.bucket, &event.key),
+            made: made(event),
+        }
+    }
+}
+
+/// The changes whose outcome is unknown, and the events that are queued for webhooks.
+#[derive(Default)]
+pub(super) struct PendingIndex {
+    unsettled: BTreeSet<(RowHash, u64)>,
+    waiting: BTreeSet<(RowHash, String, Stamp, u64)>,
+}
+
+impl PendingIndex {
+    /// Adds a change that is about to be made.
+    pub(super) fn expect(&mut self, event: &Event, number: u64) {
+        self.unsettled.insert((row(&event.bucket, &event.key), number));
+    }
+
+    /// Removes a change whose outcome is now known.
+    pub(super) fn settle(&mut self, event: &Event, number: u64) {
+        self.unsettled.remove(&(row(&event.bucket, &event.key), number));
+    }
+
+    /// Adds an event that is queued for a webhook.
+    pub(super) fn wait(&mut self, webhook: &str, position: ChangePosition, number: u64) {
+        self.waiting
+            .insert((position.row, webhook.to_owned(), position.made, number));
+    }
+
+    /// Removes an event that was delivered or dropped.
+    pub(super) fn remove(&mut self, webhook: &str, position: ChangePosition, number: u64) {
+        self.waiting
+            .remove(&(position.row, webhook.to_owned(), position.made, number));
+    }
+
+    /// Serves a query. `last` is the highest number assigned so far. Events with numbers in `in_batch` are ignored,
+    /// because they are in the caller's batch, which is delivered in order.
+    pub(super) fn serve_query(&self, query: &EventQuery, last: u64, in_batch: &BTreeSet<u64>) -> OrderReply {
+        let row = row(&query.bucket, &query.key);
+        let unsettled = self.unsettled.range((row, 0)..=(row, u64::MAX)).next();
+        let unsettled = unsettled.map(|(_, number)| PendingChange::Unsettled(*number));
+        let position = |made| (row, query.webhook.clone(), made, 0);
+        let mut older = self.waiting.range(position(Stamp::ZERO)..position(query.question.made));
+        let waiting = older.find(|(.., number)| !in_batch.contains(number));
+        let waiting = waiting.map(|(_, _, made, _)| PendingChange::Made(*made));
+        serve_query::<NodeRules>(query.question, last, unsettled.into_iter().chain(waiting))
+    }
+}
+
+fn row(bucket: &str, key: &str) -> RowHash {
+    let mut hasher = DefaultHasher::new();
+    (bucket, key).hash(&mut hasher);
+    hasher.finish()
+}
+
+/// Encodes the stamp of a change as an event's `sequencer`, which orders the changes of a row.
+pub(super) fn sequencer(made: Stamp) -> String {
+    format!("{:016X}{:016X}", made.time, made.by.0)
+}
+
+/// Decodes the stamp from an event's `sequencer`. Returns zero if it is empty or malformed.
+pub(super) fn made(event: &Event) -> Stamp {
+    let part = |from: usize| {
+        let digits = event.sequencer.get(from..from + 16);
+        digits.and_then(|digits| u64::from_str_radix(digits, 16).ok())
+    };
+    match (part(0), part(16)) {
+        (Some(time), Some(by)) => Stamp::new(time, by),
+        _ => Stamp::ZERO,
+    }
+}

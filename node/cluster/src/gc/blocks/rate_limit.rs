@@ -1,0 +1,91 @@
+//! The rate limit of the garbage collector.
+//!
+//! Client requests have priority as long as there is free space for their writes. When space is short, the collector is
+//! not throttled, and starts with the blocks that can be deleted immediately. Once there is space again, later rounds
+//! slow down gradually.
+
+use std::time::Duration;
+
+use super::{CollectionCounts, Collector};
+
+/// The maximum multiple of the configured rate.
+const SPEEDUP_MAX: u32 = 16;
+/// The interval at which an idle collector checks for a shortage of space.
+const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// The minimum delay after a round that found no garbage while space is short. A disk can be full for weeks, so the
+/// delay is also at least [`DELAY_PER_ROUND_FACTOR`] times the duration of the round.
+const URGENT_DELAY: Duration = Duration::from_secs(3);
+const DELAY_PER_ROUND_FACTOR: u32 = 3;
+/// The delay between steps while space is short, which lets other tasks on this thread run.
+const YIELD_DELAY: Duration = Duration::from_millis(1);
+
+/// The speed of a round.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Speed {
+    /// This multiple of the configured rate, or faster on an idle node.
+    Throttled(u32),
+    /// Unthrottled, because space is short.
+    Urgent,
+}
+
+impl Speed {
+    /// The speed of the next round, given the results of the `last` round and the one `before` it.
+    pub fn next(self, is_low_on_space: bool, before: CollectionCounts, last: CollectionCounts) -> Speed {
+        if is_low_on_space {
+            return Speed::Urgent;
+        }
+        let speedup = match self {
+            Speed::Throttled(speedup) => speedup,
+            Speed::Urgent => SPEEDUP_MAX,
+        };
+        Speed::Throttled(match last.references > before.references {
+            true => (2 * speedup).min(SPEEDUP_MAX),
+            false => (speedup / 2).max(1),
+        })
+    }
+}
+
+impl Collector {
+    /// Waits for the next round. The wait is shortened as soon as space is short.
+    pub(super) async fn pause(&self) {
+        let clock = &self.coordinator.env.clock;
+        let (started, interval) = (
+            clock.monotonic(),
+            Duration::from_millis(self.coordinator.limits.collect_pause_ms),
+        );
+        loop {
+            let pause = match self.speed == Speed::Urgent || self.block_store().is_low_on_space() {
+                true if self.collected != CollectionCounts::default() => return,
+                true => interval.min(URGENT_DELAY.max(DELAY_PER_ROUND_FACTOR * self.took)),
+                false => interval,
+            };
+            let left = pause.saturating_sub(clock.monotonic().saturating_sub(started));
+            if left.is_zero() {
+                return;
+            }
+            clock.sleep(left.min(SPACE_CHECK_INTERVAL)).await;
+        }
+    }
+
+    /// Throttles steps that remove garbage. The rate is higher on an idle node, and if garbage accumulates.
+    pub(super) async fn throttle_removals(&self, steps: u64) {
+        let share = self.coordinator.throttle.duration_of(steps);
+        let pause = match self.speed {
+            Speed::Throttled(speedup) if !self.block_store().is_low_on_space() => {
+                share / speedup.max(self.coordinator.throttle.speedup())
+            }
+            Speed::Throttled(_) | Speed::Urgent => share.min(YIELD_DELAY),
+        };
+        self.coordinator.env.clock.sleep(pause).await;
+    }
+
+    /// Throttles checks of live versions. An idle node does not speed them up, because every round repeats them.
+    pub(super) async fn throttle_live_checks(&self, steps: u64) {
+        let speedup = match self.speed {
+            Speed::Throttled(speedup) => speedup,
+            Speed::Urgent => SPEEDUP_MAX,
+        };
+        let pause = self.coordinator.throttle.duration_of(steps) / speedup;
+        self.coordinator.env.clock.sleep(pause).await;
+    }
+}

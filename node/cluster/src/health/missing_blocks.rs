@@ -1,0 +1,150 @@
+//! Detects missing blocks: local references without data.
+//!
+//! Some are normal, because interrupted uploads leave them. A block has been lost if its reference had data when the
+//! partition was last in sync, or is new since then, and a row refers to its version.
+
+use std::time::Duration;
+
+use trellis_env::seeded::NodeRules;
+use trellis_spec::block::RefersToBlocks;
+use trellis_spec::digest::leaves::{Extent, Leaf, LeafSet};
+use trellis_spec::layout::Partition;
+use trellis_spec::register::Fetch;
+use trellis_spec::row::{Address, BlockReference, BucketState, Placement, Row};
+use trellis_spec::version::attempts::must_read_log;
+
+use crate::blocks::block_store::BlockStoreError;
+use crate::coordinator::Coordinator;
+use crate::coordinator::routing::place::Target;
+use crate::coordinator::rows::operations::ClusterError;
+use crate::replica::Replica;
+
+/// The number of references that are checked in one page.
+const PAGE_REFERENCES: usize = 500;
+/// The time that a block's data usually needs at most to reach the disk after its reference.
+const STORE_GRACE: Duration = Duration::from_secs(1);
+
+impl Replica {
+    /// The leaves of a partition of blocks in which a reference has no data here.
+    pub(crate) async fn leaves_without_data(
+        &self,
+        partition: Partition,
+        extent: &Extent,
+    ) -> Result<LeafSet, BlockStoreError> {
+        let (mut missing, mut after) = (LeafSet::default(), None);
+        loop {
+            let (found, next) = self
+                .block_store()
+                .local_references(partition, after, PAGE_REFERENCES, extent)
+                .await?;
+            let without = found.iter().filter(|local| local.bytes().is_none());
+            missing.extend(without.map(|local| Leaf::of(&local.reference.block.0)));
+            match next {
+                Some(next) => after = Some(next),
+                None => return Ok(missing),
+            }
+        }
+    }
+}
+
+/// Returns the partitions that have lost blocks since their last comparison, and schedules their repair.
+pub(crate) async fn detect_lost_blocks(coordinator: &Coordinator) -> Result<Vec<Partition>, BlockStoreError> {
+    let mut lost = Vec::new();
+    for partition in coordinator.replica.partitions_of_blocks() {
+        // The other partitions are due for a comparison anyway.
+        if !coordinator.replica.repairs().copies.is_in_sync(partition) {
+            continue;
+        }
+        let known = coordinator.replica.repairs().copies.missing_leaves(partition);
+        let is_new = |leaves: LeafSet| leaves.iter().filter(|leaf| !known.has(*leaf)).collect::<LeafSet>();
+        let mut missing = is_new(
+            coordinator
+                .replica
+                .leaves_without_data(partition, &Extent::Everything)
+                .await?,
+        );
+        if !missing.is_empty() {
+            // The block may be in the process of being stored, which writes the reference first.
+            coordinator.env.clock.sleep(STORE_GRACE).await;
+            missing = coordinator
+                .replica
+                .leaves_without_data(partition, &Extent::Leaves(missing))
+                .await?;
+        }
+        if !missing.is_empty() && is_any_live(coordinator, partition, &Extent::Leaves(missing)).await? {
+            lost.push(partition);
+        }
+    }
+    coordinator.replica.repairs().report_loss(&lost);
+    Ok(lost)
+}
+
+/// Whether any reference in `extent` has no local data although a row refers to its version.
+async fn is_any_live(
+    coordinator: &Coordinator,
+    partition: Partition,
+    extent: &Extent,
+) -> Result<bool, BlockStoreError> {
+    let mut after = None;
+    loop {
+        let (found, next) = coordinator
+            .replica
+            .block_store()
+            .local_references(partition, after, PAGE_REFERENCES, extent)
+            .await?;
+        for local in found.iter().filter(|local| local.bytes().is_none()) {
+            if is_live_reference(coordinator, &local.reference).await {
+                return Ok(true);
+            }
+        }
+        match next {
+            Some(next) => after = Some(next),
+            None => return Ok(false),
+        }
+    }
+}
+
+/// Whether the owner row of a reference refers to its version. If so, the data was acknowledged, and is lost if no node
+/// has it.
+pub(crate) async fn is_live_reference(coordinator: &Coordinator, reference: &BlockReference) -> bool {
+    match coordinator
+        .read(&Target::of(reference.owner.clone()), Fetch::Head)
+        .await
+    {
+        Ok(found) => {
+            let live = found.accepted.as_ref().and_then(|held| held.content.live());
+            live.is_some_and(|row| row.names(reference.version))
+                || (must_read_log::<NodeRules>(found.gate) && is_restored(coordinator, reference).await)
+        }
+        // The row cannot be written back to a majority while its bucket is being deleted, but that deletion may be
+        // abandoned.
+        Err(ClusterError::Gated) => !is_bucket_deleted(coordinator, &reference.owner).await,
+        // If the row cannot be read, the partition must not be reported as in sync.
+        Err(_) => true,
+    }
+}
+
+/// Whether a restored version may share the blocks of an object from before versioning, whose own row is gone.
+async fn is_restored(coordinator: &Coordinator, reference: &BlockReference) -> bool {
+    let Some(key) = reference.owner.versioned_key() else {
+        return false;
+    };
+    let log = Target::of(key.attempt_log(reference.version));
+    let found = coordinator.read(&log, Fetch::Head).await;
+    !found.is_ok_and(|found| found.live().is_none())
+}
+
+async fn is_bucket_deleted(coordinator: &Coordinator, object: &Address) -> bool {
+    let Placement::Index(bucket, _) = object.placement else {
+        return false;
+    };
+    let Ok(found) = coordinator
+        .read(&Target::of(Address::bucket(bucket)), Fetch::Head)
+        .await
+    else {
+        return false;
+    };
+    let row = found.accepted.as_ref().and_then(|held| held.content.live());
+    let bucket = row.and_then(Row::bucket);
+    bucket.is_none_or(|bucket| bucket.state == BucketState::Deleted)
+}

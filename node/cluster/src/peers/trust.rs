@@ -1,0 +1,343 @@
+//! Peer trust: the periodic greetings by which nodes detect that one of them has lost state.
+//!
+//! A node greets every known peer periodically, and reports its commit position, which the peer records. A node that
+//! restarts without a commit that a peer has recorded runs on an older copy of its disk, and never serves again
+//! ([`trellis_spec::incarnation`]). Until a peer has accepted this incarnation of a node, the node does not serve that
+//! peer. It serves its own requests only once the peers that have accepted it form a majority with it in every active
+//! layout. Nodes without a role greet and are accepted too, but no node waits for them. Commits after the last greeting
+//! are not covered.
+//!
+//! The reply to a greeting also contains the sender's clock, for the `CheckedClock`, and whether the sender is serving
+//! clients, so that other nodes can throttle their copying.
+
+mod acceptance;
+pub mod rotation;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
+use trellis_env::Env;
+use trellis_env::seeded::{NodeFlaw, lacks};
+use trellis_env::tags::message::GREETING;
+use trellis_link::{Lane, Message, Network, PeerId};
+use trellis_spec::date::Trust;
+
+use super::clock::CheckedClock;
+use super::logs::{Greeting, PeerLogs, locked};
+use super::refusal::Refusal;
+use crate::changes::Signal;
+use crate::common::limits::Limits;
+use crate::wire::{decode, encode};
+use rotation::Greeter;
+
+/// The timeout for the reply to a greeting, and for a request that waits until its sender has accepted this node.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
+/// A node counts as serving clients for this long after a client request.
+const CLIENT_ACTIVITY_WINDOW: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GreetingReply {
+    /// The recorded commit of an earlier incarnation, if the sender of the greeting is missing it.
+    missing: Option<u64>,
+    /// The clock of the replying node.
+    wall_us: u64,
+    /// Whether the replying node has recently served clients.
+    is_serving: bool,
+}
+
+/// The state with which an incarnation of a node starts.
+#[derive(Debug, Clone)]
+pub struct IncarnationState {
+    /// The last commit in its log when the log was opened.
+    pub opened_at: u64,
+    /// The peers that must accept it.
+    pub peers: Vec<PeerId>,
+    /// The recorded commit positions of its peers.
+    pub peer_logs: Arc<Mutex<PeerLogs>>,
+}
+
+/// Tracks whether the peers trust this node, and whether they confirm its clock.
+pub struct PeerTrust {
+    env: Env,
+    incarnation: u64,
+    /// Whether this incarnation is the last one in the history of starts.
+    is_tracked: bool,
+    opened_at: u64,
+    peer_logs: Arc<Mutex<PeerLogs>>,
+    clock: Arc<CheckedClock>,
+    now: Mutex<TrustState>,
+    /// Signals an acceptance, a rejection, or a change of the peers that must accept this node.
+    changes: Signal,
+    /// Set when the node starts to send greetings.
+    greeter: OnceLock<Greeter>,
+    /// The peers that are greeted, each with a signal that triggers its next greeting.
+    greeted: Mutex<BTreeMap<PeerId, Arc<Notify>>>,
+    /// When this node last served a client, and when it last learned that a peer did.
+    served: EventTime,
+    others_served: EventTime,
+}
+
+/// The monotonic time of an event. By default, the event has never happened.
+#[derive(Default)]
+pub(crate) struct EventTime(AtomicU64);
+
+impl EventTime {
+    pub(crate) fn set(&self, now: Duration) {
+        self.0.store(as_us(now).saturating_add(1), Ordering::Relaxed);
+    }
+
+    pub(crate) fn was_within(&self, span: Duration, now: Duration) -> bool {
+        let at_us = self.0.load(Ordering::Relaxed);
+        at_us > 0 && as_us(now).saturating_sub(at_us) < as_us(span)
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct TrustState {
+    /// The other storage nodes of each active layout.
+    sets: Vec<Vec<PeerId>>,
+    /// Whether `sets` is from the active layouts, rather than from the initial one.
+    knows_layouts: bool,
+    /// The union of `sets`.
+    others: BTreeSet<PeerId>,
+    /// The peers that have accepted this incarnation.
+    accepted_by: BTreeSet<PeerId>,
+    /// Whether they and this node are a majority of each active layout. It is cached because every request checks it.
+    pub has_majority: bool,
+    /// Why this node must not serve, if so.
+    refused: Refusal,
+}
+
+impl TrustState {
+    pub fn depend_on(&mut self, sets: Vec<Vec<PeerId>>) {
+        self.others = sets.iter().flatten().copied().collect();
+        self.sets = sets;
+        self.update_majority();
+    }
+
+    /// Returns whether the acceptance is new.
+    pub fn add_acceptance(&mut self, peer: PeerId) -> bool {
+        let is_new = self.accepted_by.insert(peer);
+        if is_new {
+            self.update_majority();
+        }
+        is_new
+    }
+
+    fn update_majority(&mut self) {
+        let is_majority = |set: &Vec<PeerId>| {
+            let accepting = set.iter().filter(|peer| self.accepted_by.contains(peer));
+            accepting.count() >= set.len().div_ceil(2)
+        };
+        self.has_majority = self.sets.iter().all(is_majority);
+    }
+}
+
+impl PeerTrust {
+    /// Creates the state of a node that does not record its start, like an earlier release. Prefer
+    /// [`PeerTrust::tracked`].
+    pub fn new(env: Env, life: IncarnationState, limits: &Limits) -> Arc<Self> {
+        let incarnation = env.random_u64();
+        Self::begin(env, life, incarnation, false, limits)
+    }
+
+    fn begin(env: Env, life: IncarnationState, incarnation: u64, is_tracked: bool, limits: &Limits) -> Arc<Self> {
+        let IncarnationState {
+            opened_at,
+            peers,
+            peer_logs,
+        } = life;
+        let refused = acceptance::recorded_refusal(&locked(&peer_logs));
+        if let Some(why) = refused.why() {
+            tracing::error!("{why}");
+        }
+        let mut now = TrustState {
+            refused,
+            ..TrustState::default()
+        };
+        let clock = CheckedClock::new(
+            env.clone(),
+            limits.clock_skew_max_ms.saturating_mul(1000),
+            peers.clone(),
+        );
+        now.depend_on(vec![peers]);
+        Arc::new(PeerTrust {
+            incarnation,
+            is_tracked,
+            env,
+            opened_at,
+            peer_logs,
+            clock,
+            now: Mutex::new(now),
+            changes: Signal::default(),
+            greeter: OnceLock::new(),
+            greeted: Mutex::default(),
+            served: EventTime::default(),
+            others_served: EventTime::default(),
+        })
+    }
+
+    /// Sets the peers that must accept this node: the other storage nodes of each active layout.
+    pub fn depend_on(self: &Arc<Self>, sets: Vec<Vec<PeerId>>) {
+        let all: BTreeSet<PeerId> = sets.iter().flatten().copied().collect();
+        self.clock.set_voters(sets.clone());
+        self.now().depend_on(sets);
+        self.now().knows_layouts = true;
+        self.prune_history();
+        self.changes.changed();
+        self.peer_logs().need(all.clone());
+        self.meet(all);
+    }
+
+    /// Why this node must not serve, if so.
+    pub fn refused(&self) -> Option<Arc<str>> {
+        self.now().refused.why()
+    }
+
+    /// Whether this node must not serve because another process runs with a copy of its data directory.
+    pub fn is_copied(&self) -> bool {
+        self.now().refused.is_copied()
+    }
+
+    /// Whether this node must not serve.
+    pub(crate) fn is_refused(&self) -> bool {
+        self.now().refused.is_some()
+    }
+
+    /// Records that a client request is being served.
+    pub(crate) fn record_client_request(&self) {
+        self.served.set(self.env.clock.monotonic());
+    }
+
+    /// Whether any peer has recently reported that it serves clients.
+    pub(crate) fn peers_serve_clients(&self) -> bool {
+        // In a large cluster, the one peer that serves clients is greeted only once per rotation.
+        let span = 2 * CLIENT_ACTIVITY_WINDOW + self.rotation_delay();
+        self.others_served.was_within(span, self.env.clock.monotonic())
+    }
+
+    /// The microseconds by which the clocks of most peers are ahead of this node's (negative if behind), if the skew is
+    /// so large that this node must not coordinate writes.
+    pub fn clock_differs_us(&self) -> Option<i64> {
+        let Trust::Outvoted(by_us) = self.clock.dates().trust else {
+            return None;
+        };
+        Some(by_us)
+    }
+
+    /// This node's clock, checked against those of its peers.
+    pub fn clock(&self) -> &Arc<CheckedClock> {
+        &self.clock
+    }
+
+    /// Waits briefly for a peer to accept this node. Returns whether this node may serve that peer.
+    pub async fn is_accepted_by(&self, peer: PeerId) -> bool {
+        let is_accepted = |now: &TrustState| now.accepted_by.contains(&peer);
+        self.greet_unless_accepted(peer);
+        self.wait(is_accepted).await
+    }
+
+    /// Waits briefly for a majority to accept this node. Returns whether its own replies may count towards a quorum.
+    pub async fn is_accepted(&self) -> bool {
+        self.wait(|now| now.has_majority).await
+    }
+
+    async fn wait(&self, is_accepted: impl Fn(&TrustState) -> bool) -> bool {
+        let is_decided = |now: &TrustState| now.refused.is_some() || is_accepted(now);
+        let decided = async {
+            let mut changes = self.changes.subscribe();
+            while !is_decided(&self.now()) {
+                changes.changed().await;
+            }
+        };
+        let may_serve = |now: &TrustState| !now.refused.is_some() && is_accepted(now);
+        if may_serve(&self.now()) {
+            return true;
+        }
+        if !is_decided(&self.now()) {
+            // After a timeout, the check below fails.
+            let _ = Box::pin(self.env.timeout(REPLY_TIMEOUT, decided)).await;
+        }
+        may_serve(&self.now())
+    }
+
+    /// The reply to a message, if it is a greeting or the query that precedes one.
+    pub fn serve(&self, from: PeerId, message: &Message) -> Option<Message> {
+        if let Some(reply) = self.serve_recall(from, message) {
+            return Some(reply);
+        }
+        let greeting: Greeting = decode(message.head.strip_prefix(&[GREETING])?).ok()?;
+        self.greet_unless_accepted(from);
+        let missing = self.peer_logs().check_greeting(from, &greeting);
+        let missing = missing.filter(|_| !lacks(NodeFlaw::OldCopyUnnoticed));
+        if let Some(missing) = missing {
+            let ends_at = greeting.opened_at;
+            tracing::error!(
+                peer = %from, ends_at, remembered = missing,
+                "a peer restarted with an older copy of its data directory"
+            );
+        }
+        let greeted = GreetingReply {
+            missing,
+            wall_us: self.env.clock.wall_us(),
+            is_serving: self
+                .served
+                .was_within(CLIENT_ACTIVITY_WINDOW, self.env.clock.monotonic()),
+        };
+        Some(Message {
+            head: encode(&greeted),
+            body: Bytes::new(),
+        })
+    }
+
+    async fn greet_once(&self, network: Arc<dyn Network>, peer: PeerId, commits: u64) -> Option<()> {
+        let greeting = Greeting {
+            life: self.incarnation,
+            opened_at: self.opened_at,
+            commits,
+        };
+        let mut head = BytesMut::from(&[GREETING][..]);
+        head.put(encode(&greeting));
+        let message = Message {
+            head: head.freeze(),
+            body: Bytes::new(),
+        };
+        let sent = self.env.clock.monotonic();
+        let calling = network.call(peer, Lane::Control, message);
+        // This background call must not keep the network alive.
+        drop(network);
+        let called = self.env.timeout(REPLY_TIMEOUT, calling).await;
+        let greeted: Option<GreetingReply> = called
+            .ok()
+            .and_then(Result::ok)
+            .and_then(|reply| decode(&reply.head).ok());
+        let wall_us = greeted.as_ref().map(|greeted| greeted.wall_us);
+        self.clock.on_reply(peer, sent, wall_us);
+        if greeted.as_ref().is_some_and(|greeted| greeted.is_serving) {
+            self.others_served.set(self.env.clock.monotonic());
+        }
+        match greeted?.missing {
+            Some(missing) => self.record_and_refuse(peer, missing).await,
+            None => self.record_acceptance(peer),
+        }
+        Some(())
+    }
+
+    fn now(&self) -> MutexGuard<'_, TrustState> {
+        // A panic leaves the state consistent.
+        self.now.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn peer_logs(&self) -> MutexGuard<'_, PeerLogs> {
+        locked(&self.peer_logs)
+    }
+}
+
+pub(crate) fn as_us(duration: Duration) -> u64 {
+    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,151 @@
+//! How a node becomes trusted or rejected: the driver of [`trellis_spec::incarnation`].
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use trellis_env::Env;
+use trellis_env::seeded::{NodeFlaw, NodeRules, lacks};
+use trellis_env::tags::message::RECALL;
+use trellis_link::{Lane, Message, Network, PeerId, SINCE_RECALL};
+use trellis_spec::incarnation::{Position, Start};
+
+use super::{IncarnationState, PeerTrust, REPLY_TIMEOUT};
+use crate::common::limits::Limits;
+use crate::peers::history;
+use crate::peers::logs::{PeerLogs, locked, persist_duplicate};
+use crate::peers::refusal::{Cause, Refusal};
+use crate::wire::{decode, encode};
+
+/// The starts that the history always keeps. A snapshot can be older than the nodes that would detect it, so acceptance
+/// by all the nodes that it knows does not prove that it is current.
+const STARTS_KEPT: usize = 1_000;
+
+/// The refusal that an earlier incarnation has recorded, if any.
+pub(super) fn recorded_refusal(logs: &PeerLogs) -> Refusal {
+    let older = || logs.history.get().rejection().map(Refusal::recorded);
+    logs.copy().map(Refusal::known).or_else(older).unwrap_or_default()
+}
+
+impl PeerTrust {
+    /// Records a start in the node's history, and creates its trust state. `start_counter` is how often the row store
+    /// has been opened. Blocks until the history is durable.
+    pub fn tracked(env: Env, life: IncarnationState, start_counter: u64, limits: &Limits) -> Arc<Self> {
+        let start = Start {
+            nonce: env.random_u64() as u32,
+            number: start_counter,
+            opened_at: life.opened_at,
+        };
+        locked(&life.peer_logs).history.update(|history| {
+            history.begin::<NodeRules>(start);
+            true
+        });
+        // A node with a full disk must still start.
+        let incarnation = start.incarnation(history::save(&life.peer_logs));
+        Self::begin(env, life, incarnation, true, limits)
+    }
+
+    /// Why this node must not serve, if so.
+    pub fn refusal_cause(&self) -> Option<Cause> {
+        self.now().refused.cause()
+    }
+
+    /// Whether this node's replicas are missing commits that its peers have seen.
+    pub(crate) fn is_stale(&self) -> bool {
+        matches!(self.refusal_cause(), Some(Cause::OlderCopy | Cause::Duplicate))
+    }
+
+    /// Stops serving, because this node has taken the address of a node of another cluster.
+    pub fn refuse_as_wrong_cluster(&self, why: &str) {
+        tracing::error!("{why}");
+        self.now().refused = Refusal::new(Cause::WrongCluster, why);
+        self.changes.changed();
+    }
+
+    /// The reply to a message, if it is a query for the position that this node remembers of the sender.
+    pub(super) fn serve_recall(&self, from: PeerId, message: &Message) -> Option<Message> {
+        if message.head[..] != [RECALL] {
+            return None;
+        }
+        self.greet_unless_accepted(from);
+        let position = self.peer_logs().position_of(from);
+        Some(Message {
+            head: [&[RECALL][..], &encode(&position)[..]].concat().into(),
+            body: Bytes::new(),
+        })
+    }
+
+    /// Greets a peer. A greeting replaces the position that the peer remembers, so the first one follows a check of
+    /// that position. Returns `None` if the peer did not reply.
+    pub(super) async fn check_and_greet(&self, network: Arc<dyn Network>, peer: PeerId, commits: u64) -> Option<()> {
+        let is_accepted = self.now().accepted_by.contains(&peer);
+        if is_accepted || !self.is_tracked || network.version(peer) < SINCE_RECALL {
+            return self.greet_once(network, peer, commits).await;
+        }
+        let query = Message {
+            head: Bytes::from_static(&[RECALL]),
+            body: Bytes::new(),
+        };
+        let calling = network.call(peer, Lane::Control, query);
+        // The call must not keep the network up.
+        let weak = Arc::downgrade(&network);
+        drop(network);
+        let reply = self.env.timeout(REPLY_TIMEOUT, calling).await.ok()?.ok()?;
+        let position: Option<Position> = decode(reply.head.strip_prefix(&[RECALL])?).ok()?;
+        let missing = position.filter(|position| !self.peer_logs().history.get().contains::<NodeRules>(*position));
+        match missing.filter(|_| !lacks(NodeFlaw::OldCopyUnnoticed)) {
+            Some(missing) => self.record_and_refuse(peer, missing.commits).await,
+            // A position from this directory would make the peer reject the current one, if that returns.
+            None if self.is_refused() => {}
+            None => self.greet_once(weak.upgrade()?, peer, commits).await?,
+        }
+        Some(())
+    }
+
+    /// Stops serving, because a peer has seen a commit that this incarnation does not have.
+    pub(super) async fn record_and_refuse(&self, peer: PeerId, missing: u64) {
+        let was_refused = self.is_refused();
+        self.refuse(peer, missing);
+        if !was_refused && self.refusal_cause() == Some(Cause::OlderCopy) {
+            self.peer_logs().history.update(|history| {
+                history.reject(missing);
+                true
+            });
+            history::save_in_background(&self.peer_logs).await;
+        }
+    }
+
+    pub fn refuse(&self, peer: PeerId, missing: u64) {
+        let is_copied = {
+            let mut now = self.now();
+            let was_accepted = now.accepted_by.contains(&peer);
+            let Some(why) = now.refused.note(peer, missing, self.opened_at, was_accepted) else {
+                return;
+            };
+            tracing::error!("{why}");
+            now.refused.is_copied()
+        };
+        if is_copied {
+            self.peer_logs().record_duplicate(missing);
+            let keeping = persist_duplicate(self.peer_logs.clone());
+            self.env.spawner.spawn("remember copy", Box::pin(keeping));
+        }
+        self.changes.changed();
+    }
+
+    pub fn record_acceptance(&self, peer: PeerId) {
+        let is_new = self.now().add_acceptance(peer);
+        if is_new {
+            self.prune_history();
+            self.changes.changed();
+        }
+    }
+
+    pub(super) fn prune_history(&self) {
+        let is_accepted_by_all = {
+            let now = self.now();
+            self.is_tracked && now.knows_layouts && now.others.is_subset(&now.accepted_by)
+        };
+        let stored = &mut self.peer_logs().history;
+        stored.update(|history| history.prune::<NodeRules>(STARTS_KEPT, is_accepted_by_all));
+    }
+}

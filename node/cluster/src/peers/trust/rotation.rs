@@ -1,0 +1,137 @@
+//! The schedule of greetings.
+//!
+//! In a small cluster, every peer is greeted once per interval. In a large cluster the peers are greeted in rotation,
+//! at most ten per interval. A node does not serve a peer before that peer has accepted it, so such a peer is greeted
+//! ahead of the rotation.
+
+use std::collections::btree_map::Entry;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use trellis_link::fanout::{is_large, rotation_rounds, until_tick};
+use trellis_link::{Network, PeerId};
+
+use super::PeerTrust;
+use crate::peers::logs::{locked, persist_periodically};
+
+/// The delay before a failed greeting is retried.
+pub const RETRY: Duration = Duration::from_millis(50);
+
+/// The network and parameters for sending greetings.
+#[derive(Clone)]
+pub(super) struct Greeter {
+    network: Weak<dyn Network>,
+    commits: Arc<dyn Fn() -> u64 + Send + Sync>,
+    every: Duration,
+}
+
+/// When one peer is greeted.
+pub struct Schedule {
+    pub every: Duration,
+    /// The peer's position in the rotation.
+    pub position: u32,
+    /// The greetings that have failed in a row.
+    pub failures: u32,
+}
+
+impl PeerTrust {
+    /// Starts to greet all peers, until the network is dropped. `commits` returns the last durable commit.
+    pub fn greet(
+        self: &Arc<Self>,
+        network: &Arc<dyn Network>,
+        commits: Arc<dyn Fn() -> u64 + Send + Sync>,
+        every: Duration,
+    ) {
+        // A rejected node must not greet, because peers would take its newer incarnation for the valid one.
+        if !self.is_refused() {
+            let network = Arc::downgrade(network);
+            // A process has only one network.
+            let _ = self.greeter.set(Greeter {
+                network,
+                commits,
+                every,
+            });
+        }
+        let peers = self.now().others.clone();
+        self.meet(peers);
+        if self.peer_logs().is_kept() {
+            let (logs, env) = (Arc::downgrade(&self.peer_logs), self.env.clone());
+            self.env
+                .spawner
+                .spawn("remember", Box::pin(persist_periodically(logs, env, every)));
+        }
+    }
+
+    /// Starts to greet these peers as well.
+    pub fn meet(self: &Arc<Self>, peers: impl IntoIterator<Item = PeerId>) {
+        let Some(greeter) = self.greeter.get() else { return };
+        let mut greeted = locked(&self.greeted);
+        for peer in peers {
+            let position = u32::try_from(greeted.len()).unwrap_or(u32::MAX);
+            if let Entry::Vacant(entry) = greeted.entry(peer) {
+                let trigger = entry.insert(Arc::default()).clone();
+                let greeting = greet_peer(Arc::downgrade(self), greeter.clone(), peer, position, trigger);
+                self.env.spawner.spawn("greet", Box::pin(greeting));
+            }
+        }
+    }
+
+    /// Greets a peer ahead of the rotation if it has sent a message and has not yet accepted this node.
+    pub(super) fn greet_unless_accepted(&self, peer: PeerId) {
+        let now = self.now();
+        // Two rejected nodes would trigger each other without end.
+        if now.accepted_by.contains(&peer) || now.refused.is_some() {
+            return;
+        }
+        drop(now);
+        let greeted = locked(&self.greeted);
+        if let Some(trigger) = greeted.get(&peer).filter(|_| is_large(greeted.len())) {
+            trigger.notify_one();
+        }
+    }
+
+    /// By how much the interval between two greetings of one peer exceeds that of a small cluster.
+    pub(super) fn rotation_delay(&self) -> Duration {
+        let every = self.greeter.get().map_or(Duration::ZERO, |greeter| greeter.every);
+        every * (rotation_rounds(locked(&self.greeted).len()) - 1)
+    }
+}
+
+impl Schedule {
+    /// The delay before the next greeting.
+    pub fn delay(&self, now: Duration, peers: usize, is_accepted: bool) -> Duration {
+        if !is_large(peers) {
+            return if self.failures == 0 { self.every } else { RETRY };
+        }
+        let turn = until_tick(now + self.every * self.position, self.every * rotation_rounds(peers));
+        match self.failures.checked_sub(1) {
+            Some(retries) if !is_accepted => turn.min(RETRY * (1 << retries.min(16))),
+            Some(_) | None => turn,
+        }
+    }
+}
+
+/// Greets one peer periodically. The task keeps neither the node nor its network alive.
+async fn greet_peer(trust: Weak<PeerTrust>, greeter: Greeter, peer: PeerId, position: u32, trigger: Arc<Notify>) {
+    let mut schedule = Schedule {
+        every: greeter.every,
+        position,
+        failures: 0,
+    };
+    while let (Some(trust), Some(network)) = (trust.upgrade(), greeter.network.upgrade()) {
+        schedule.failures = match trust.check_and_greet(network, peer, (greeter.commits)()).await {
+            Some(()) => 0,
+            None => schedule.failures.saturating_add(1),
+        };
+        let peers = locked(&trust.greeted).len();
+        let is_accepted = trust.now().accepted_by.contains(&peer);
+        let clock = trust.env.clock.clone();
+        drop(trust);
+        tokio::select! {
+            biased;
+            () = clock.sleep(schedule.delay(clock.monotonic(), peers, is_accepted)) => {}
+            () = trigger.notified() => schedule.failures = 0,
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! Decides which changes may use the reserve of a disk that is nearly full.
+
+use trellis_spec::register::{Accepted, Cell, Request};
+use trellis_spec::row::Row;
+use trellis_storage::SpaceClass;
+
+use super::writer::RowChange;
+
+/// The class of space that a request may use. A nearly full disk rejects new objects, parts and manifests. Promises and
+/// write-backs may use the reserve, so that rows stay readable; for other values, [`for_value`] decides.
+pub(crate) fn for_request(request: &Request<Row>, before: &Cell<Row>) -> SpaceClass {
+    match request {
+        Request::Read(_) | Request::Prepare { .. } | Request::WriteBack(_) => SpaceClass::Upkeep,
+        Request::Write(new) | Request::Accept(new) => for_value(new, before),
+    }
+}
+
+/// The class of space that a value may use.
+///
+/// Deletes, gates and the small rows of buckets, uploads and access keys may use the reserve, so that the disk can be
+/// emptied. So may the same value under a higher ballot. New data may not, even if a repair copies it, because it would
+/// exhaust the reserve before anything could be deleted.
+pub(crate) fn for_value(new: &Accepted<Row>, before: &Cell<Row>) -> SpaceClass {
+    // Sealing an annotation stores the same text under another operation, and reads depend on it.
+    let text = |row: &Accepted<Row>| Some(row.content.live()?.annotation()?.text.version);
+    let is_same = |held: &Accepted<Row>| held.op == new.op || (text(held).is_some() && text(held) == text(new));
+    let is_held = before.accepted.as_ref().is_some_and(is_same);
+    let is_data = |row: &Row| {
+        let is_page = matches!(row, Row::Manifest(_) | Row::Page(_));
+        is_page || row.object().is_some() || row.part().is_some() || row.annotation().is_some()
+    };
+    if !is_held && new.content.live().is_some_and(is_data) {
+        SpaceClass::New
+    } else {
+        SpaceClass::Upkeep
+    }
+}
+
+/// Whether a change creates the row of an object version. Copies in the current row and changes to existing versions
+/// may use the reserve, because reads and deletions depend on them.
+pub(super) fn adds_version(change: &RowChange) -> bool {
+    let object = |cell: &Cell<Row>| Some(cell.accepted.as_ref()?.content.live()?.object()?.version);
+    let after = object(&change.after);
+    !change.key.starts_with(b"c") && after.is_some() && after != object(&change.before)
+}

@@ -1,0 +1,132 @@
+//! Runs of consecutive tombstones, which listings skip ([`trellis_spec::listing::Skip`]).
+//!
+//! The digest of each run is cached until one of its rows changes.
+
+use std::collections::BTreeMap;
+use std::ops::{Bound, ControlFlow};
+
+use tokio::task::yield_now;
+use trellis_spec::listing::{TombstoneRun, Tombstones};
+use trellis_spec::peer::CallReply;
+use trellis_spec::row::RowKey;
+use trellis_storage::Position;
+
+use super::Replica;
+use super::fencing::{ReplicaError, RequestContext};
+use super::writer::Writer;
+use crate::common::keyspace::{CellsError, PartitionEpoch};
+
+/// The number of rows that are read in one step, under the lock of their partition.
+const STEP_ROWS: usize = 512;
+/// Shorter runs are read again rather than cached.
+const CACHED_MIN_ROWS: u64 = 64;
+
+/// The cached runs, by their first keys. They do not overlap.
+#[derive(Debug, Default)]
+pub(super) struct RunCache(BTreeMap<RowKey, CachedRun>);
+
+/// The tombstones before the key `end`, and the log position that must be durable before they are reported.
+#[derive(Debug, Default)]
+pub struct CachedRun {
+    pub tombstones: Tombstones,
+    pub end: RowKey,
+    written_at: Position,
+}
+
+impl RunCache {
+    /// Invalidates the run that contains a row which was changed or removed.
+    pub(super) fn change(&mut self, key: &[u8]) {
+        if let Some(first) = self.around(key).cloned() {
+            self.0.remove(&first);
+        }
+    }
+
+    fn around(&self, key: &[u8]) -> Option<&RowKey> {
+        let mut before = self.0.range::<[u8], _>((Bound::Unbounded, Bound::Included(key)));
+        let (first, run) = before.next_back()?;
+        (*key < *run.end).then_some(first)
+    }
+}
+
+impl CachedRun {
+    fn extend(&mut self, next: &CachedRun) {
+        self.tombstones.add_all(next.tombstones);
+        self.end.clone_from(&next.end);
+        self.written_at = self.written_at.max(next.written_at);
+    }
+}
+
+impl Writer<'_> {
+    /// Extends `skipped` by the cached runs that follow it, and then by one step of rows. Returns `Break` at the end of
+    /// the tombstones, with the first key that was not skipped, if any.
+    pub fn skip_tombstones(
+        &mut self,
+        epoch: PartitionEpoch,
+        skipped: &mut CachedRun,
+        to: &RowKey,
+        limit: u64,
+    ) -> Result<ControlFlow<Option<RowKey>>, CellsError> {
+        let known = self.state.tombstone_runs.entry(epoch).or_default();
+        while let Some(next) = known.0.get(&skipped.end)
+            && next.end <= *to
+            && skipped.tombstones.count + next.tombstones.count <= limit
+        {
+            skipped.extend(next);
+        }
+        let from = skipped.end.clone();
+        if from >= *to {
+            return Ok(ControlFlow::Break(None));
+        }
+        let mut later = known.0.range::<RowKey, _>((Bound::Excluded(&from), Bound::Unbounded));
+        let end = later.next().map_or(to, |(first, _)| first.min(to));
+        let read = self.cells.scan(epoch, &from, Some(end), STEP_ROWS, usize::MAX)?;
+        let (mut tombstones, left) = (Tombstones::default(), limit - skipped.tombstones.count);
+        let cells = read.value.cells.into_iter();
+        let mut held = cells.filter_map(|(key, cell)| Some((key, cell.accepted?)));
+        let until = held.find_map(|(key, held)| (!tombstones.take(&key, &held, left)).then_some(key));
+        let next = CachedRun {
+            tombstones,
+            end: until.clone().or(read.value.bound).unwrap_or_else(|| end.clone()),
+            written_at: read.written_at,
+        };
+        skipped.extend(&next);
+        if tombstones.count >= CACHED_MIN_ROWS && known.around(&from).is_none() {
+            known.0.insert(from, next);
+        }
+        Ok(until.map_or(ControlFlow::Continue(()), |until| ControlFlow::Break(Some(until))))
+    }
+}
+
+impl Replica {
+    /// Summarises the tombstones at the start of a range, at most `limit` of them.
+    pub(super) async fn summarize_tombstones(
+        &self,
+        at: RequestContext,
+        from: RowKey,
+        to: &RowKey,
+        limit: u64,
+    ) -> Result<CallReply, ReplicaError> {
+        let epoch = PartitionEpoch::of(&self.enter(at)?);
+        let first = from.clone();
+        let mut skipped = CachedRun {
+            end: from,
+            ..CachedRun::default()
+        };
+        let until = loop {
+            let step = self
+                .cells
+                .lock(at.partition)
+                .skip_tombstones(epoch, &mut skipped, to, limit)?;
+            // Rows that were read after a newer view or fence took effect must not be sent under the older one.
+            self.enter(at)?;
+            self.check_row_fence(at, epoch, &first)?;
+            match step {
+                ControlFlow::Break(until) => break until,
+                ControlFlow::Continue(()) => yield_now().await,
+            }
+        };
+        self.durable(skipped.written_at).await?;
+        let tombstones = skipped.tombstones;
+        Ok(CallReply::Deleted(TombstoneRun { tombstones, until }))
+    }
+}

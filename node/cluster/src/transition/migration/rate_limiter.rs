@@ -1,0 +1,66 @@
+//! The bandwidth limit of syncs, which applies while this node or a peer is serving clients.
+//!
+//! Rows are queued only behind other rows. Blocks are queued behind other blocks and half the cost of rows. A block is
+//! as large as thousands of rows, so rows would barely progress in a shared queue, and until a node has its rows,
+//! clients also depend on the previous replicas. Blocks still make progress regardless of the number of rows.
+
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use crate::common::amount::Amount;
+use crate::coordinator::Coordinator;
+
+/// The rate limiter that all syncs of a node share.
+#[derive(Debug, Default)]
+pub(crate) struct RateLimiter {
+    next: Mutex<NextSlots>,
+}
+
+/// The next free slots, in monotonic time.
+#[derive(Debug, Default)]
+struct NextSlots {
+    /// The slot of the next row: after all earlier rows.
+    row: Duration,
+    /// The slot of the next block: after all earlier blocks and half the cost of the rows.
+    block: Duration,
+}
+
+/// The interval at which a waiting sync checks whether clients are still being served.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The shortest wait. Timers are too coarse for a small row, so its cost delays later copies instead.
+const WAIT_MIN: Duration = Duration::from_millis(10);
+
+impl RateLimiter {
+    /// Reserves a slot for copied data, and returns its time. If no clients are being served, there is no delay.
+    pub(crate) fn reserve(&self, coordinator: &Coordinator, copied: Amount) -> Duration {
+        let now = coordinator.env.clock.monotonic();
+        if !coordinator.throttle.is_busy() {
+            return now;
+        }
+        let per_s = coordinator.limits.sync_busy_bytes_per_s.max(1);
+        let cost = Duration::from_nanos(1_000_000_000_u64.saturating_mul(copied.bytes) / per_s);
+        let mut next = self.next.lock().unwrap_or_else(PoisonError::into_inner);
+        next.reserve(copied, cost, now)
+    }
+
+    /// How long to wait before checking a slot again. `None` if its time has come, or no clients are being served.
+    pub(crate) fn wait(&self, coordinator: &Coordinator, slot: Duration) -> Option<Duration> {
+        let now = coordinator.env.clock.monotonic();
+        let wait = slot.saturating_sub(now);
+        (wait >= WAIT_MIN && coordinator.throttle.is_busy()).then_some(wait.min(RECHECK_INTERVAL))
+    }
+}
+
+impl NextSlots {
+    /// Reserves the next slot for the duration `cost`.
+    fn reserve(&mut self, copied: Amount, cost: Duration, now: Duration) -> Duration {
+        let (row, block) = (self.row.max(now), self.block.max(now));
+        if copied.blocks > 0 {
+            self.block = block + cost;
+            return block;
+        }
+        self.block = block + cost / 2;
+        self.row = row + cost;
+        row
+    }
+}

@@ -1,0 +1,124 @@
+//! The client for HTTP requests to other services.
+
+use std::error::Error;
+use std::iter::successors;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use http_body_util::Full;
+use hyper::body::Incoming;
+use hyper::rt::Executor;
+use hyper::{Request, Response};
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::client::legacy::Client;
+use hyper_util::client::legacy::connect::HttpConnector;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::{self, PemObject};
+use rustls::{ClientConfig, RootCertStore};
+
+use crate::{Boxed, Env};
+
+/// An HTTP/1.1 client that keeps its connections open. It follows no redirects and uses no proxy.
+pub struct HttpClient(Client<HttpsConnector<HttpConnector>, Full<Bytes>>);
+
+/// The certificate authorities that a client trusts.
+#[derive(Clone, Copy)]
+pub enum Authorities<'a> {
+    /// None, for a client that only uses plain HTTP.
+    None,
+    /// Those of the operating system, or of `SSL_CERT_FILE` and `SSL_CERT_DIR` if one of these is set.
+    System,
+    /// Those in a PEM file.
+    File(&'a Path),
+}
+
+/// Why a client could not be created, or a request got no response.
+#[derive(Debug, thiserror::Error)]
+pub enum HttpError {
+    /// The operating system has no certificate authorities.
+    #[error("no system certificate authorities were found; install the package ca-certificates, or set ca_file")]
+    NoSystemAuthorities,
+    /// A file of certificate authorities is unreadable.
+    #[error("{}: {error}", file.display())]
+    AuthoritiesFile {
+        /// The file.
+        file: PathBuf,
+        /// The cause.
+        error: pem::Error,
+    },
+    /// TLS could not be configured.
+    #[error(transparent)]
+    Tls(#[from] rustls::Error),
+    /// The request failed. It may have been executed.
+    #[error("{server}: {cause}")]
+    Request {
+        /// The host, and the port if the URL has one.
+        server: String,
+        /// The innermost error.
+        cause: String,
+    },
+}
+
+impl HttpClient {
+    /// Creates a client, and loads its certificate authorities.
+    pub fn new(env: &Env, authorities: Authorities<'_>) -> Result<HttpClient, HttpError> {
+        let tls = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+            .with_safe_default_protocol_versions()?
+            .with_root_certificates(authorities.load()?)
+            .with_no_client_auth();
+        let mut tcp = HttpConnector::new();
+        tcp.enforce_http(false);
+        tcp.set_nodelay(true);
+        let connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http();
+        let connector = connector.enable_http1().wrap_connector(tcp);
+        Ok(HttpClient(Client::builder(Tasks(env.clone())).build(connector)))
+    }
+
+    /// Sends a request to its absolute URL. The caller sets the time limit.
+    pub fn send(&self, request: Request<Full<Bytes>>) -> Boxed<'static, Result<Response<Incoming>, HttpError>> {
+        let authority = request.uri().authority().map_or("", |authority| authority.as_str());
+        // An error must not show the password in a URL.
+        let server = authority.rsplit('@').next().unwrap_or_default().to_owned();
+        let response = self.0.request(request);
+        Box::pin(async move {
+            response.await.map_err(|error| {
+                let causes = successors(Some(&error as &dyn Error), |error| (*error).source());
+                let cause = causes.last().unwrap_or(&error).to_string();
+                HttpError::Request { server, cause }
+            })
+        })
+    }
+}
+
+impl Authorities<'_> {
+    fn load(self) -> Result<RootCertStore, HttpError> {
+        let certificates = match self {
+            Authorities::None => Vec::new(),
+            Authorities::System => match rustls_native_certs::load_native_certs().certs {
+                found if found.is_empty() => return Err(HttpError::NoSystemAuthorities),
+                found => found,
+            },
+            Authorities::File(file) => {
+                CertificateDer::pem_file_iter(file).and_then(Iterator::collect).map_err(|error| {
+                    let file = file.to_owned();
+                    HttpError::AuthoritiesFile { file, error }
+                })?
+            }
+        };
+        let mut store = RootCertStore::empty();
+        // Some bundles contain obsolete certificates that cannot be parsed.
+        store.add_parsable_certificates(certificates);
+        Ok(store)
+    }
+}
+
+/// Runs the library's connections as tasks of the node.
+#[derive(Clone)]
+struct Tasks(Env);
+
+impl Executor<Boxed<'static, ()>> for Tasks {
+    fn execute(&self, task: Boxed<'static, ()>) {
+        self.0.spawner.spawn("http", task);
+    }
+}

@@ -1,0 +1,470 @@
+//! A block directory, with one file per block at `ab/c/abc…`: 256 directories of 16 subdirectories each.
+//!
+//! A file contains only the block's data and is named after its hash, so `b2sum -l 256` can verify it on any machine.
+//! If [compression](super::packing) saves enough space, the file is a single zstd frame instead, with the suffix
+//! `.zst`. Data is verified after decompression, so callers see no difference. Per-chunk checksums are stored in an
+//! extended attribute ([`chunks`]).
+//!
+//! A new block is written to `incoming/`, synced and renamed, and then its directory is synced. A block file is
+//! therefore always complete, and a crash leaves partial files only in `incoming/`, which the next start empties. A
+//! block is reported as present only once its directory entry is durable too, because readers rely on it.
+//!
+//! All methods block. [`crate::BlockFiles`] calls them from a thread pool.
+
+pub(super) mod cached;
+mod chunks;
+mod faults;
+mod recent;
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use bytes::Bytes;
+
+use super::dir_syncs::DirSyncs;
+use super::hashing::hash_block;
+use super::packing::{Form, Packing};
+use super::{BLOCK_MAX_BYTES, Block, BlockName, BlockNames, BlocksError};
+use crate::data_dir::OpenError;
+use crate::direct::DirectWriter;
+use crate::fault::StorageFault;
+use crate::files::{Files, OpenFor, force_dir_sync, is_temporary, parent, touch_dir};
+use cached::Buffers;
+pub(crate) use chunks::CHUNK_BYTES;
+use faults::unreadable;
+use recent::RecentBlocks;
+
+const INCOMING_DIR: &str = "incoming";
+const QUARANTINE_DIR: &str = "damaged";
+/// Created and removed again to force the next sync of a directory to write it.
+const SCRATCH_FILE: &str = "folder.new";
+/// The second-level directories, each named by one hexadecimal digit.
+const LEAVES: [&str; 16] = [
+    "0", "1", "2", "3", "4", "5", "6", "7", "8", "9", "a", "b", "c", "d", "e", "f",
+];
+
+/// The blocks on one disk.
+pub(crate) struct BlockDir {
+    files: Arc<dyn Files>,
+    dir: PathBuf,
+    min_free_bytes: u64,
+    packing: Packing,
+    /// The first-level directories that are known to be durable, together with their subdirectories.
+    ready: Mutex<BTreeSet<u8>>,
+    /// Whether a missing file has shown that `ready` may be out of date.
+    is_ready_outdated: AtomicBool,
+    syncs: DirSyncs,
+    /// Buffers for reads from the page cache.
+    buffers: Arc<Buffers>,
+    recent: RecentBlocks,
+    direct: DirectWriter,
+    /// Makes temporary file names unique within this process.
+    counter: AtomicU64,
+    /// The blocks that failed to read since the last successful read. This is a set because repeated failures of one
+    /// block do not indicate a failed disk.
+    unreadable: Mutex<BTreeSet<BlockName>>,
+    /// See [`BlockDir::unread`].
+    unread: Mutex<BTreeSet<BlockName>>,
+    /// See [`BlockDir::unsynced`].
+    unsynced: Mutex<BTreeSet<BlockName>>,
+    /// The I/O error that permanently closed the directory for writing.
+    closed: OnceLock<String>,
+    /// Whether writes are rejected until the file system is writable again.
+    is_read_only: AtomicBool,
+}
+
+impl BlockDir {
+    /// Opens the existing directory `dir`, and removes partial files left by a crash. A read-only file system is
+    /// opened for reading.
+    pub(crate) fn open(
+        files: Arc<dyn Files>,
+        dir: &Path,
+        min_free_bytes: u64,
+        packing: Packing,
+    ) -> Result<Self, OpenError> {
+        let opened = Self {
+            files,
+            dir: dir.to_owned(),
+            min_free_bytes,
+            packing,
+            ready: Mutex::default(),
+            is_ready_outdated: AtomicBool::new(false),
+            syncs: DirSyncs::default(),
+            buffers: Arc::default(),
+            recent: RecentBlocks::default(),
+            direct: DirectWriter::default(),
+            counter: AtomicU64::new(0),
+            unreadable: Mutex::default(),
+            unread: Mutex::default(),
+            unsynced: Mutex::default(),
+            closed: OnceLock::new(),
+            is_read_only: AtomicBool::new(false),
+        };
+        match opened.prepare() {
+            Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem => opened.enter_read_only(),
+            prepared => prepared.map_err(OpenError::io(dir))?,
+        }
+        Ok(opened)
+    }
+
+    fn prepare(&self) -> io::Result<()> {
+        let incoming = self.dir.join(INCOMING_DIR);
+        self.files.create_dir(&incoming)?;
+        self.files.create_dir(&self.dir.join(QUARANTINE_DIR))?;
+        force_dir_sync(self.files.as_ref(), &self.dir.join(SCRATCH_FILE))?;
+        for name in self.files.list(&incoming)? {
+            self.files.remove(&incoming.join(name))?;
+        }
+        // An earlier process may have been killed before it synced the directory to which it moved a block. A rename
+        // changes both directories atomically, so this sync makes it durable.
+        self.files.sync_dir(&incoming)
+    }
+
+    /// The file system of the directory.
+    pub(crate) fn files(&self) -> &Arc<dyn Files> {
+        &self.files
+    }
+
+    /// The number of distinct blocks that failed to read since the last successful read.
+    pub(crate) fn consecutive_read_failures(&self) -> usize {
+        self.unreadable().len()
+    }
+
+    fn unreadable(&self) -> MutexGuard<'_, BTreeSet<BlockName>> {
+        self.unreadable.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The blocks whose files exist but could not be read or quarantined at the last attempt. They are not reported as
+    /// present, or repair would never replace them.
+    fn unread(&self) -> MutexGuard<'_, BTreeSet<BlockName>> {
+        self.unread.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The blocks whose files may be visible although their directory entries are not durable. They are reported as
+    /// absent until a sync succeeds.
+    fn unsynced(&self) -> MutexGuard<'_, BTreeSet<BlockName>> {
+        self.unsynced.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Stores a block that has already been verified.
+    pub(crate) fn put(&self, block: &Block) -> Result<(), BlocksError> {
+        self.check_open()?;
+        self.ensure_dirs(block.name())?;
+        for form in Form::ALL {
+            if self.has_intact_copy(block, form)? {
+                // A concurrent put may have renamed the file and not yet synced the directory.
+                self.sync_block(block.name())?;
+                self.unsynced().remove(&block.name());
+                return Ok(());
+            }
+        }
+        if self.files.free_bytes(&self.dir).map_err(unreadable)? < self.min_free_bytes || self.is_out_of_inodes() {
+            return Err(self.full());
+        }
+        self.write(block)?;
+        self.sync_new(block.name())?;
+        self.unsynced().remove(&block.name());
+        self.unread().remove(&block.name());
+        Ok(())
+    }
+
+    /// Whether the file holds exactly the block's data. A corrupt file is quarantined and an unreadable one is
+    /// rewritten, so storing a block again repairs it.
+    fn has_intact_copy(&self, block: &Block, form: Form) -> Result<bool, BlocksError> {
+        let path = self.path(block.name(), form);
+        if self.files.size(&path).map_err(unreadable)?.is_none() {
+            return Ok(false);
+        }
+        let found = match self.read(&path) {
+            Ok(found) => found.and_then(|found| form.unpack(found)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
+            // The file may be intact, and a rewrite that fails would remove it.
+            Err(error) if StorageFault::temporary(&error).is_some() => return Err(self.failed(error)),
+            Err(error) => {
+                tracing::error!(name = %block.name(), %error, "cannot read an existing block; rewriting it");
+                return Ok(false);
+            }
+        };
+        if found.as_deref() == Some(block.data()) {
+            return Ok(true);
+        }
+        match self.quarantine(block.name(), form) {
+            Ok(_) | Err(BlocksError::Damaged { .. }) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Reads a file. Returns `None` if it exceeds the maximum block size.
+    fn read(&self, path: &Path) -> io::Result<Option<Vec<u8>>> {
+        let file = self.files.open(path, OpenFor::Read)?;
+        let bytes = usize::try_from(file.size()?).unwrap_or(usize::MAX);
+        let is_short = bytes <= BLOCK_MAX_BYTES;
+        is_short.then(|| file.read_at(0, bytes)).transpose()
+    }
+
+    fn write(&self, block: &Block) -> Result<(), BlocksError> {
+        let (form, data) = self.packing.pack(block.data());
+        let incoming = self.unique_path(INCOMING_DIR, block.name(), form);
+        let written = self.files.open(&incoming, OpenFor::Create).and_then(|file| {
+            match self.recent.bypasses(block.name(), data.len()) {
+                true => file.write_uncached(&data, &self.direct)?,
+                false => file.write_at(0, &data)?,
+            }
+            // The checksums only speed up reads, so a failure is harmless.
+            let _ = file.set_checksums(&chunks::sums(block.data()));
+            file.sync_data()?;
+            self.unsynced().insert(block.name());
+            self.files.rename(&incoming, &self.path(block.name(), form))?;
+            // An unreadable file may exist in the other form.
+            self.remove_if_there(&self.path(block.name(), form.other()))
+        });
+        match written {
+            Ok(()) => Ok(()),
+            // The next attempt writes a new file, so it does not depend on the state of this one.
+            Err(error) if is_temporary(&error) => {
+                Err(self.failed(self.remove_if_there(&incoming).err().unwrap_or(error)))
+            }
+            Err(error) => Err(self.failed(error)),
+        }
+    }
+
+    fn remove_if_there(&self, path: &Path) -> io::Result<()> {
+        match self.files.remove(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed,
+        }
+    }
+
+    pub(crate) fn get(&self, name: BlockName) -> Result<Option<Bytes>, BlocksError> {
+        let found = self.load(name);
+        match &found {
+            Ok(Some(_)) => self.record_read(name),
+            Err(error @ BlocksError::Unreadable(_)) if error.fault() == Some(StorageFault::NoDescriptors) => {}
+            Err(BlocksError::Unreadable(_)) => {
+                self.unreadable().insert(name);
+                self.unread().insert(name);
+            }
+            Err(BlocksError::Closed(_)) => _ = self.unread().insert(name),
+            Ok(None) | Err(_) => _ = self.unread().remove(&name),
+        }
+        found
+    }
+
+    fn record_read(&self, name: BlockName) {
+        self.recent.record_read(name);
+        self.unreadable().clear();
+        self.unread().remove(&name);
+    }
+
+    fn load(&self, name: BlockName) -> Result<Option<Bytes>, BlocksError> {
+        if self.unsynced().contains(&name) {
+            return Ok(None);
+        }
+        let mut failed = None;
+        for form in Form::ALL {
+            match self.read(&self.path(name, form)) {
+                Ok(found) => match found.and_then(|found| form.unpack(found)) {
+                    Some(data) if hash_block(&data) == name => return Ok(Some(Bytes::from(data))),
+                    Some(_) | None => return self.quarantine(name, form),
+                },
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) => failed = failed.or(Some(unreadable(error))),
+            }
+        }
+        failed.map_or(Ok(None), Err)
+    }
+
+    /// Moves a corrupt file to `damaged/`, from which it is never served.
+    fn quarantine(&self, name: BlockName, form: Form) -> Result<Option<Bytes>, BlocksError> {
+        self.check_open()?;
+        let (path, kept) = (self.path(name, form), self.unique_path(QUARANTINE_DIR, name, form));
+        // An operator may have removed that directory.
+        let ready = self.files.create_dir(parent(&kept));
+        match ready.and_then(|()| self.files.rename(&path, &kept)) {
+            // Another reader has already moved it.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            Err(error) => return Err(self.failed(error)),
+            Ok(()) => {}
+        }
+        self.sync(parent(&kept))?;
+        self.sync(parent(&path))?;
+        tracing::error!(%name, kept = %kept.display(), "corrupt block found on disk");
+        Err(BlocksError::Damaged { name, kept })
+    }
+
+    pub(crate) fn has(&self, name: BlockName) -> Result<bool, BlocksError> {
+        Ok(self.size(name)?.is_some())
+    }
+
+    pub(crate) fn size(&self, name: BlockName) -> Result<Option<u64>, BlocksError> {
+        if self.unread().contains(&name) {
+            return Err(BlocksError::Unreadable(
+                "an earlier read of the block failed".to_owned(),
+            ));
+        }
+        if self.unsynced().contains(&name) {
+            return Ok(None);
+        }
+        for form in Form::ALL {
+            match self.files.size(&self.path(name, form)) {
+                Ok(None) => {}
+                Ok(found) => return Ok(found),
+                Err(error) => {
+                    self.unreadable().insert(name);
+                    return Err(unreadable(error));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    pub(crate) fn remove(&self, name: BlockName) -> Result<(), BlocksError> {
+        self.check_open()?;
+        // Creating directories for a block that was never stored would use up the reserve of inodes.
+        if self.is_out_of_inodes() && self.files.size(&self.leaf(name)).map_err(unreadable)?.is_none() {
+            return Ok(());
+        }
+        // Sync even if the file is absent: an earlier process may have removed it and crashed before syncing.
+        self.ensure_dirs(name)?;
+        for form in Form::ALL {
+            let removed = self.remove_if_there(&self.path(name, form));
+            removed.map_err(|error| self.failed(error))?;
+        }
+        self.sync(&self.leaf(name))
+    }
+
+    pub(crate) fn list(&self, after: Option<BlockName>, limit: usize) -> BlockNames {
+        let (mut found, mut unread) = (Vec::new(), None);
+        let first = after.map_or(0, |name| name.0[0]);
+        for (byte, leaf) in (first..=u8::MAX).flat_map(|byte| LEAVES.iter().map(move |leaf| (byte, leaf))) {
+            if found.len() >= limit {
+                break;
+            }
+            let names = match self.files.list(&self.dir.join(format!("{byte:02x}")).join(leaf)) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                Err(error) => {
+                    unread = Some(unreadable(error));
+                    continue;
+                }
+                Ok(names) => names,
+            };
+            let names = names.iter().filter_map(|name| Form::parse(name));
+            found.extend(names.filter(|name| after.is_none_or(|after| *name > after)));
+            found.dedup();
+        }
+        found.truncate(limit);
+        BlockNames { found, unread }
+    }
+
+    /// The space for new blocks, which is 0 without inodes for them.
+    pub(crate) fn free_bytes(&self) -> Result<u64, BlocksError> {
+        if self.is_out_of_inodes() {
+            return Ok(0);
+        }
+        Ok(self
+            .files
+            .free_bytes(&self.dir)
+            .map_err(unreadable)?
+            .saturating_sub(self.min_free_bytes))
+    }
+
+    /// The directory that contains the block's file.
+    fn leaf(&self, name: BlockName) -> PathBuf {
+        let text = name.to_string();
+        self.dir.join(&text[..2]).join(&text[2..3])
+    }
+
+    fn path(&self, name: BlockName, form: Form) -> PathBuf {
+        let file = format!("{name}{}", form.suffix());
+        self.dir.join(&file[..2]).join(&file[2..3]).join(file)
+    }
+
+    fn unique_path(&self, dir: &str, name: BlockName, form: Form) -> PathBuf {
+        let kind = self.dir.join(dir);
+        loop {
+            let path = kind.join(format!(
+                "{name}{}-{}",
+                form.suffix(),
+                self.counter.fetch_add(1, Ordering::Relaxed)
+            ));
+            // Files quarantined by earlier processes may have this name.
+            if !matches!(self.files.size(&path), Ok(Some(_))) {
+                return path;
+            }
+        }
+    }
+
+    /// The first bytes of the hashes whose directories are durable.
+    fn ready(&self) -> MutexGuard<'_, BTreeSet<u8>> {
+        self.ready.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Ensures that the block's directory and its fifteen siblings exist durably. If they were removed externally, they
+    /// are recreated so that the lost blocks can be stored again.
+    fn ensure_dirs(&self, name: BlockName) -> Result<(), BlocksError> {
+        let mut ready = self.ready();
+        if self.is_ready_outdated.swap(false, Ordering::Relaxed) {
+            ready.clear();
+        }
+        let exists = self
+            .files
+            .size(&self.leaf(name))
+            .map_err(|error| self.failed(error))?
+            .is_some();
+        if exists && ready.contains(&name.0[0]) {
+            return Ok(());
+        }
+        if !exists && self.is_out_of_inodes() {
+            return Err(self.full());
+        }
+        let dir = self.dir.join(format!("{:02x}", name.0[0]));
+        self.create_leaf_dirs(&dir).map_err(|error| self.failed(error))?;
+        self.sync(&dir)?;
+        self.sync(&self.dir)?;
+        ready.insert(name.0[0]);
+        Ok(())
+    }
+
+    fn create_leaf_dirs(&self, dir: &Path) -> io::Result<()> {
+        for kind in [INCOMING_DIR, QUARANTINE_DIR] {
+            self.files.create_dir(&self.dir.join(kind))?;
+        }
+        self.files.create_dir(dir)?;
+        for leaf in LEAVES {
+            self.files.create_dir(&dir.join(leaf))?;
+        }
+        touch_dir(self.files.as_ref(), &dir.join(SCRATCH_FILE))
+    }
+
+    /// Makes the directory entry of a written block durable, and checks that the file was not removed externally.
+    fn sync_block(&self, name: BlockName) -> Result<(), BlocksError> {
+        self.sync(&self.leaf(name))?;
+        for form in Form::ALL {
+            if self.files.size(&self.path(name, form)).map_err(unreadable)?.is_some() {
+                return Ok(());
+            }
+        }
+        Err(self.failed(io::ErrorKind::NotFound.into()))
+    }
+
+    /// Like [`Self::sync_block`], for a new block. On failure the file is removed, because the next process could not
+    /// detect that its directory entry exists only in the page cache.
+    fn sync_new(&self, name: BlockName) -> Result<(), BlocksError> {
+        self.sync_block(name).inspect_err(|_| {
+            for form in Form::ALL {
+                if let Err(error) = self.remove_if_there(&self.path(name, form)) {
+                    tracing::warn!(%name, %error, "cannot remove a block that failed to sync");
+                }
+            }
+        })
+    }
+
+    fn sync(&self, dir: &Path) -> Result<(), BlocksError> {
+        self.syncs
+            .sync(self.files.as_ref(), dir)
+            .map_err(|error| self.failed(error))
+    }
+}

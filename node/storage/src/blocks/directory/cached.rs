@@ -1,0 +1,154 @@
+//! Reads of blocks in the page cache. They run on the caller's thread, because a hand-off would cost more than the
+//! read.
+//!
+//! Each range is read into a recycled buffer, and is verified and sent while it is still in the CPU cache. If the data
+//! is not in memory after all, or fails its checksum, the caller falls back to an ordinary read.
+
+use std::ops::Range;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+
+use super::chunks::{CHUNK_BYTES, SUM_BYTES, sums};
+use super::{BlockDir, BlockName, Form};
+use crate::files::FileHandle;
+
+/// The maximum number of idle buffers that are kept for reuse.
+const FREE_BUFFERS_MAX: usize = 32;
+
+/// An open block file that was recently found in the page cache.
+#[derive(Clone)]
+pub struct CachedBlock {
+    file: Arc<dyn FileHandle>,
+    sums: Arc<[u8]>,
+    length: usize,
+    buffers: Arc<Buffers>,
+}
+
+/// A pool of read buffers. The kernel zeroes and maps fresh memory page by page, which takes longer than filling it.
+#[derive(Default)]
+pub(super) struct Buffers(Mutex<Vec<Vec<u8>>>);
+
+/// A buffer whose first `length` bytes are in use. It returns to its pool when dropped.
+struct Buffer {
+    bytes: Vec<u8>,
+    length: usize,
+    pool: Arc<Buffers>,
+}
+
+impl BlockDir {
+    /// See [`crate::Blocks::cached`]. Compressed blocks are left to the disk threads, which decompress them.
+    pub(crate) fn cached(&self, name: BlockName, length: usize, within: &Range<usize>) -> Option<CachedBlock> {
+        if within.is_empty() || within.end > length || self.unsynced().contains(&name) {
+            return None;
+        }
+        let file = self.files.open_cached(&self.path(name, Form::Raw))?;
+        // If both ends of the range are cached, the rest usually is too.
+        let has = |at: usize| file.read_cached(at as u64, &mut [0]);
+        let is_cached = has(within.start) && (within.len() < CHUNK_BYTES || has(within.end - 1));
+        let sums = is_cached.then(|| file.sums().ok().flatten()).flatten()?;
+        self.record_read(name);
+        Some(CachedBlock {
+            file,
+            sums: sums.into(),
+            length,
+            buffers: self.buffers.clone(),
+        })
+    }
+}
+
+impl CachedBlock {
+    /// Whether the file has been removed since it was opened.
+    pub(crate) fn is_removed(&self) -> bool {
+        self.file.is_removed()
+    }
+
+    /// Reads the range `within`. Returns `None` if it is not in the page cache or fails its checksum.
+    pub fn read(&self, within: Range<usize>) -> Option<Bytes> {
+        if within.end > self.length {
+            return None;
+        }
+        let first = within.start / CHUNK_BYTES;
+        let from = first * CHUNK_BYTES;
+        let to = within.end.next_multiple_of(CHUNK_BYTES).min(self.length);
+        let known = self.sums.get(first * SUM_BYTES..)?;
+        let mut buffer = self.buffers.take(to.checked_sub(from)?);
+        let data = &mut buffer.bytes[..buffer.length];
+        let is_valid = self.file.read_cached(from as u64, data) && known.starts_with(&sums(data));
+        is_valid.then(|| Bytes::from_owner(buffer).slice(within.start - from..within.end - from))
+    }
+}
+
+impl Buffers {
+    fn take(self: &Arc<Self>, length: usize) -> Buffer {
+        let mut bytes = self.free().pop().unwrap_or_default();
+        if bytes.len() < length {
+            bytes.resize(length, 0);
+        }
+        Buffer {
+            bytes,
+            length,
+            pool: self.clone(),
+        }
+    }
+
+    fn free(&self) -> MutexGuard<'_, Vec<Vec<u8>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl AsRef<[u8]> for Buffer {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes[..self.length]
+    }
+}
+
+impl Drop for Buffer {
+    fn drop(&mut self) {
+        let mut free = self.pool.free();
+        if free.len() < FREE_BUFFERS_MAX {
+            free.push(std::mem::take(&mut self.bytes));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+    use crate::blocks::Block;
+    use crate::blocks::packing::Packing;
+    use crate::disks::rooted::RootedFiles;
+
+    #[test]
+    fn cached_read_returns_correct_data_or_none() {
+        let home = tempfile::tempdir().unwrap();
+        let files = Arc::new(RootedFiles::open(home.path()).unwrap());
+        let dir = BlockDir::open(files, home.path(), 0, Packing::Uncompressed).unwrap();
+        let data: Bytes = (0_u32..).flat_map(u32::to_le_bytes).take(300_000).collect();
+        let block = Block::named(data.clone());
+        dir.put(&block).unwrap();
+        let cached = |within: Range<usize>| dir.cached(block.name(), data.len(), &within);
+        assert!(cached(0..0).is_none() && cached(0..300_001).is_none());
+        // Some kernels and file systems do not support cache-only reads.
+        let Some(whole) = cached(0..300_000) else { return };
+        for within in [0..1, 0..300_000, 65_535..65_537, 131_072..196_608, 299_999..300_000] {
+            assert_eq!(whole.read(within.clone()), Some(data.slice(within)));
+        }
+        assert_eq!(whole.read(0..300_001), None);
+        let kept = whole.read(200_000..200_010);
+        let mut corrupt = data.to_vec();
+        corrupt[200_000] ^= 1;
+        fs::write(dir.path(block.name(), Form::Raw), &corrupt).unwrap();
+        assert_eq!(whole.read(199_000..201_000), None);
+        assert_eq!(whole.read(0..100_000), Some(data.slice(0..100_000)));
+        assert_eq!(
+            kept,
+            Some(data.slice(200_000..200_010)),
+            "a buffer is not reused while it is referenced"
+        );
+        dir.remove(block.name()).unwrap();
+        assert!(cached(0..1).is_none());
+    }
+}

@@ -1,0 +1,114 @@
+//! How a block directory responds to errors.
+//!
+//! A full disk or a shortage of file descriptors fails only the operation. A read-only file system suspends writes
+//! until it is writable again. Any other failed write, and every failed sync of a directory, closes the directory for
+//! writing permanently, because the page cache may then show data that is not on the disk.
+
+use std::io;
+use std::sync::atomic::Ordering;
+
+use super::{BlockDir, BlocksError, INCOMING_DIR, SCRATCH_FILE};
+use crate::fault::StorageFault;
+use crate::files::{Inodes, is_full, touch_dir};
+
+impl BlockDir {
+    /// Why writes are rejected, if they are.
+    pub(crate) fn closed(&self) -> Option<String> {
+        let is_read_only = self.is_read_only.load(Ordering::Relaxed);
+        let read_only = || is_read_only.then(|| self.describe(&StorageFault::ReadOnly));
+        self.closed.get().cloned().or_else(read_only)
+    }
+
+    /// Suspends or resumes writes if the file system was remounted. Returns whether writes have resumed.
+    pub(crate) fn follow_mount(&self) -> bool {
+        if self.closed.get().is_some() {
+            return false;
+        }
+        if self.files.is_read_only() {
+            self.enter_read_only();
+            return false;
+        }
+        if !self.is_read_only.load(Ordering::Relaxed) || self.catch_up().is_err() {
+            return false;
+        }
+        self.is_read_only.store(false, Ordering::Relaxed);
+        tracing::info!(directory = %self.dir.display(), "block directory is writable again");
+        true
+    }
+
+    /// Does the work that opening a read-only directory had to skip. It starts with a write, because a file system can
+    /// reject writes without being marked as read-only.
+    fn catch_up(&self) -> Result<(), BlocksError> {
+        let incoming = self.dir.join(INCOMING_DIR);
+        let clean = || -> io::Result<()> {
+            match touch_dir(self.files.as_ref(), &self.dir.join(SCRATCH_FILE)) {
+                // A full disk must accept deletions.
+                Err(error) if is_full(&error) => {}
+                changed => changed?,
+            }
+            self.files.create_dir(&incoming)?;
+            let names = self.files.list(&incoming)?;
+            names
+                .iter()
+                .try_for_each(|name| self.remove_if_there(&incoming.join(name)))
+        };
+        clean().map_err(|error| self.failed(error))?;
+        self.sync(&self.dir)?;
+        self.sync(&incoming)
+    }
+
+    pub(super) fn enter_read_only(&self) {
+        if !self.is_read_only.swap(true, Ordering::Relaxed) {
+            tracing::error!(directory = %self.dir.display(), "block directory is read-only; mount it for writing");
+        }
+    }
+
+    pub(super) fn check_open(&self) -> Result<(), BlocksError> {
+        self.closed().map_or(Ok(()), |why| Err(BlocksError::Closed(why)))
+    }
+
+    pub(super) fn is_out_of_inodes(&self) -> bool {
+        self.files.inodes().is_some_and(Inodes::are_exhausted)
+    }
+
+    /// Applies the consequences of a failed write, and returns the error for the caller.
+    pub(super) fn failed(&self, error: io::Error) -> BlocksError {
+        if let Some(fault) = StorageFault::temporary(&error) {
+            if fault == StorageFault::ReadOnly {
+                self.enter_read_only();
+            }
+            return BlocksError::Closed(self.describe(&fault));
+        }
+        if is_full(&error) {
+            return self.full();
+        }
+        // A file was removed externally, which is no fault of the disk.
+        if error.kind() == io::ErrorKind::NotFound {
+            self.is_ready_outdated.store(true, Ordering::Relaxed);
+            return unreadable(error);
+        }
+        let why = self.closed.get_or_init(|| {
+            let why = self.describe(&error);
+            tracing::error!(%why, "the block store is closed for writing");
+            why
+        });
+        BlocksError::Closed(why.clone())
+    }
+
+    pub(super) fn full(&self) -> BlocksError {
+        BlocksError::Full {
+            folder: self.dir.clone(),
+            min_free_bytes: self.min_free_bytes,
+        }
+    }
+
+    fn describe(&self, cause: &dyn std::error::Error) -> String {
+        format!("{}: {cause}", self.dir.display())
+    }
+}
+
+/// The error for a failed read.
+pub(super) fn unreadable(error: io::Error) -> BlocksError {
+    let fault = StorageFault::temporary(&error);
+    BlocksError::Unreadable(fault.map_or_else(|| error.to_string(), |fault| fault.to_string()))
+}

@@ -1,0 +1,66 @@
+//! Decides which new blocks are written through the page cache.
+//!
+//! A backup would fill memory with blocks that are never read, and allocating pages for them takes longer than hashing
+//! them. After many consecutive large blocks have gone unread, new ones therefore bypass the cache until a recent block
+//! is read.
+
+use std::collections::VecDeque;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use super::BlockName;
+
+/// A smaller file always goes through the page cache.
+const FILE_MIN_BYTES: usize = 256 << 10;
+/// The number of unread large blocks per directory after which the cache is bypassed: 256 MiB at the default block
+/// size.
+const UNREAD_MAX: usize = 256;
+
+/// The last [`UNREAD_MAX`] large blocks that were written since a recent block was read.
+#[derive(Default)]
+pub(super) struct RecentBlocks(Mutex<VecDeque<BlockName>>);
+
+impl RecentBlocks {
+    /// Records a new file, and returns whether it should bypass the page cache.
+    pub(super) fn bypasses(&self, name: BlockName, bytes: usize) -> bool {
+        if bytes < FILE_MIN_BYTES {
+            return false;
+        }
+        let mut unread = self.unread();
+        unread.push_back(name);
+        unread.len() > UNREAD_MAX && unread.pop_front().is_some()
+    }
+
+    /// Records that a block was read.
+    pub(super) fn record_read(&self, name: BlockName) {
+        let mut unread = self.unread();
+        if unread.contains(&name) {
+            unread.clear();
+        }
+    }
+
+    fn unread(&self) -> MutexGuard<'_, VecDeque<BlockName>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_blocks_bypass_the_page_cache_while_new_ones_are_not_read() {
+        let recent = RecentBlocks::default();
+        let name = |number: usize| BlockName::of(&number.to_le_bytes());
+        let bypasses = |number| recent.bypasses(name(number), FILE_MIN_BYTES);
+        assert!(!(0..UNREAD_MAX).any(bypasses));
+        assert!(bypasses(UNREAD_MAX));
+        assert!(!recent.bypasses(name(UNREAD_MAX + 1), FILE_MIN_BYTES - 1));
+        recent.record_read(name(0));
+        assert!(
+            bypasses(UNREAD_MAX + 2),
+            "reading an old block does not reset the count"
+        );
+        recent.record_read(name(UNREAD_MAX));
+        assert!(!(1000..1000 + UNREAD_MAX).any(bypasses));
+    }
+}

@@ -1,0 +1,166 @@
+//! Computes block hashes in batches.
+//!
+//! `spec` defines the hash in plain Rust. This module uses SIMD instructions, which save a quarter of the time for one
+//! block, and two thirds per block in a batch of four. A block that is not urgent therefore waits briefly for others.
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::thread::{Builder, JoinHandle, available_parallelism};
+use std::time::Duration;
+
+use blake2b_simd::many::{HashManyJob, MAX_DEGREE, hash_many};
+use blake2b_simd::{Hash, Params};
+use bytes::Bytes;
+use tokio::sync::oneshot;
+
+use super::{Block, BlockName, Urgency};
+
+/// How long a block waits for others. Its upload continues in the meantime.
+const BATCH_DELAY: Duration = Duration::from_millis(12);
+
+/// The hash of `data`. It equals [`BlockName::of`].
+pub(super) fn hash_block(data: &[u8]) -> BlockName {
+    to_block_name(&params().hash(data))
+}
+
+fn params() -> Params {
+    let mut params = Params::new();
+    params.hash_length(size_of::<BlockName>());
+    params
+}
+
+fn to_block_name(hash: &Hash) -> BlockName {
+    BlockName(hash.as_bytes().try_into().expect("the hash has the configured length"))
+}
+
+/// The threads that hash blocks. Dropping the hasher joins them.
+pub(crate) struct BlockHasher {
+    shared: Arc<Shared>,
+    threads: Vec<JoinHandle<()>>,
+}
+
+#[derive(Default)]
+struct Shared {
+    queue: Mutex<HashQueue>,
+    changed: Condvar,
+}
+
+#[derive(Default)]
+struct HashQueue {
+    blocks: VecDeque<Job>,
+    is_closed: bool,
+}
+
+struct Job {
+    data: Bytes,
+    urgency: Urgency,
+    result: oneshot::Sender<Block>,
+}
+
+impl BlockHasher {
+    /// Starts one thread per two CPUs. With more threads, the batches would be smaller.
+    pub(crate) fn new() -> io::Result<Self> {
+        let shared = Arc::new(Shared::default());
+        let start = |_| {
+            let shared = shared.clone();
+            let work = move || while shared.hash_next_batch() {};
+            Builder::new().name("blocks-name".to_owned()).spawn(work)
+        };
+        let cpus = available_parallelism().map_or(1, |count| count.get());
+        Ok(Self {
+            threads: (0..cpus.div_ceil(2)).map(start).collect::<io::Result<_>>()?,
+            shared,
+        })
+    }
+
+    /// Queues `data` for hashing.
+    pub(crate) fn hash(&self, data: Bytes, urgency: Urgency) -> oneshot::Receiver<Block> {
+        let (result, receiver) = oneshot::channel();
+        self.shared.queue().blocks.push_back(Job { data, urgency, result });
+        self.shared.changed.notify_all();
+        receiver
+    }
+}
+
+impl Drop for BlockHasher {
+    fn drop(&mut self) {
+        self.shared.queue().is_closed = true;
+        self.shared.changed.notify_all();
+        for thread in self.threads.drain(..) {
+            // Hashing does not panic.
+            let _ = thread.join();
+        }
+    }
+}
+
+impl Shared {
+    fn queue(&self) -> MutexGuard<'_, HashQueue> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Waits for a batch and hashes it. Returns `false` once the queue is closed.
+    fn hash_next_batch(&self) -> bool {
+        let waited = self
+            .changed
+            .wait_while(self.queue(), |queue| queue.blocks.is_empty() && !queue.is_closed);
+        let queue = waited.unwrap_or_else(PoisonError::into_inner);
+        let waited = self
+            .changed
+            .wait_timeout_while(queue, BATCH_DELAY, |queue| queue.may_wait());
+        let (mut queue, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        let count = queue.blocks.len().min(MAX_DEGREE);
+        let jobs: Vec<Job> = queue.blocks.drain(..count).collect();
+        let is_open = !queue.is_closed;
+        drop(queue);
+        hash_batch(jobs);
+        is_open
+    }
+}
+
+impl HashQueue {
+    fn may_wait(&self) -> bool {
+        let is_urgent = |job: &Job| job.urgency == Urgency::Now;
+        self.blocks.len() < MAX_DEGREE && !self.is_closed && !self.blocks.iter().any(is_urgent)
+    }
+}
+
+fn hash_batch(jobs: Vec<Job>) {
+    let params = params();
+    let mut hashes: Vec<HashManyJob<'_>> = jobs.iter().map(|job| HashManyJob::new(&params, &job.data)).collect();
+    hash_many(&mut hashes);
+    let names: Vec<BlockName> = hashes.iter().map(|hash| to_block_name(&hash.to_hash())).collect();
+    for (job, name) in jobs.into_iter().zip(names) {
+        // The caller may have dropped the receiver.
+        let _ = job.result.send(Block::verified(name, job.data));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::future::join_all;
+    use proptest::prelude::{any, prop_assert_eq, proptest};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn batched_hashes_match_spec() {
+        let hasher = BlockHasher::new().unwrap();
+        for blocks in 1..10_usize {
+            // Lengths near the BLAKE2b block size, and one that is far longer than the others.
+            let data = (0..blocks).map(|number| vec![7; [0, 127, 128, 129, 100_000][number % 5] + number]);
+            let data: Vec<Bytes> = data.map(Bytes::from).collect();
+            let result = data.iter().map(|data| hasher.hash(data.clone(), Urgency::WithOthers));
+            for (data, block) in data.iter().zip(join_all(result).await) {
+                assert_eq!(block.unwrap(), Block::named(data.clone()));
+            }
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn single_hash_matches_spec(data in any::<Vec<u8>>()) {
+            prop_assert_eq!(hash_block(&data), BlockName::of(&data));
+        }
+    }
+}

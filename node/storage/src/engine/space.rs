@@ -1,0 +1,123 @@
+//! How the row store behaves on a full or nearly full disk.
+//!
+//! Below `min_free_bytes`, new data is rejected. Once the reserve is also used up, all writes are rejected. Free space
+//! is checked after every commit, and before every batch while it is low. This leaves space for the writes in flight
+//! and for the cleaner.
+//!
+//! If another process uses that space too, the writer *stalls*: it requeues the failed group, and rewrites it from the
+//! start when space is available. The group was neither synced nor acknowledged, so this is equivalent to a slow write.
+//! Reads continue, unless their result depends on that group. The writer also stalls while the file system is
+//! read-only, or while no file descriptor is free for a new segment.
+
+use std::time::Duration;
+
+use super::{Engine, RowsError, SpaceClass, State, Table, WriteAdmission, locked};
+use crate::fault::StorageFault;
+use crate::sync::{MutexGuard, PoisonError};
+
+/// The interval at which a stalled writer retries.
+const STALL_RETRY_INTERVAL: Duration = Duration::from_millis(200);
+
+impl Engine {
+    /// Which writes the store currently accepts.
+    pub(crate) fn taking(&self) -> WriteAdmission {
+        let mut table = locked(&self.table);
+        // If the free space cannot be determined, keep the restriction.
+        if let (WriteAdmission::Upkeep | WriteAdmission::Nothing, Ok(free)) = (table.taking, self.free_bytes()) {
+            self.update_admission(&mut table, free);
+        }
+        table.taking
+    }
+
+    /// Why commits are stalled, unless the disk is full.
+    pub(crate) fn fault(&self) -> Option<StorageFault> {
+        locked(&self.table).fault
+    }
+
+    /// Records and logs the start or the end of a fault.
+    pub(super) fn record_fault(&self, table: &mut Table, fault: Option<StorageFault>) {
+        if std::mem::replace(&mut table.fault, fault) == fault {
+            return;
+        }
+        let dir = self.dir.display();
+        match fault {
+            Some(cause) => {
+                tracing::error!(folder = %dir, %cause, "commits are stalled: writes are rejected, but reads continue")
+            }
+            None if table.is_stalled => {
+                tracing::error!(folder = %dir, "commits remain stalled because the disk is full")
+            }
+            None => tracing::info!(folder = %dir, "commits have resumed"),
+        }
+    }
+
+    /// The free space that a write of this kind requires.
+    pub(crate) fn least_free_bytes(&self, class: SpaceClass) -> u64 {
+        self.config.least_free_bytes(class)
+    }
+
+    /// Rejects a batch if the disk has too little free space for its kind.
+    pub(super) fn check_space(&self, table: &mut MutexGuard<'_, Table>, class: SpaceClass) -> Result<(), RowsError> {
+        if table.taking != WriteAdmission::Everything {
+            let free = self.free_bytes()?;
+            self.update_admission(table, free);
+        }
+        match (table.taking, class) {
+            (WriteAdmission::Everything, SpaceClass::New | SpaceClass::Upkeep)
+            | (WriteAdmission::Upkeep, SpaceClass::Upkeep) => Ok(()),
+            (WriteAdmission::Upkeep, SpaceClass::New)
+            | (WriteAdmission::Nothing, SpaceClass::New | SpaceClass::Upkeep) => Err(self.full_error(class)),
+        }
+    }
+
+    /// Updates which writes are accepted, given the free space, and logs any change.
+    pub(super) fn update_admission(&self, table: &mut Table, free: u64) {
+        let least = |class| self.config.least_free_bytes(class);
+        let taking = if table.is_stalled || free < least(SpaceClass::Upkeep) {
+            WriteAdmission::Nothing
+        } else if free < least(SpaceClass::New) {
+            WriteAdmission::Upkeep
+        } else {
+            WriteAdmission::Everything
+        };
+        if std::mem::replace(&mut table.taking, taking) == taking || table.fault.is_some() {
+            return;
+        }
+        let (dir, min_free_bytes) = (self.dir.display(), self.config.min_free_bytes);
+        match taking {
+            WriteAdmission::Everything => tracing::info!(folder = %dir, free, "the disk has free space again"),
+            WriteAdmission::Upkeep => tracing::warn!(
+                folder = %dir, free, min_free_bytes,
+                "the disk is nearly full: new data is rejected, but reads and deletes continue; free some space"
+            ),
+            WriteAdmission::Nothing => tracing::error!(
+                folder = %dir, free, min_free_bytes,
+                "the disk is full, including its reserve: all writes are rejected, but reads continue; free some space"
+            ),
+        }
+    }
+
+    pub(crate) fn free_bytes(&self) -> Result<u64, RowsError> {
+        let free = self.log.files.free_bytes(&self.dir);
+        free.map_err(|error| RowsError::Closed(format!("{}: {error}", self.dir.display())))
+    }
+
+    pub(super) fn full_error(&self, class: SpaceClass) -> RowsError {
+        RowsError::Full {
+            folder: self.dir.display().to_string(),
+            min_free_bytes: self.config.least_free_bytes(class),
+        }
+    }
+
+    /// Waits for the retry interval, or until the store closes.
+    pub(super) fn await_space(&self) {
+        let table = locked(&self.table);
+        if table.state == State::Open {
+            drop(
+                self.capacity_changed
+                    .wait_timeout(table, STALL_RETRY_INTERVAL)
+                    .unwrap_or_else(PoisonError::into_inner),
+            );
+        }
+    }
+}

@@ -1,0 +1,485 @@
+//! The cluster's object encryption keys. Each is an entry that holds all of its versions, wrapped under the cluster
+//! secret.
+//!
+//! A rotation adds a version for new objects; existing objects stay readable. The default key has no entry until it is
+//! rotated, because its first version is derived from the cluster secret.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use trellis_cluster::{Coordinator, SINCE_AUTHENTICATED_ENCRYPTION, SINCE_ENTRIES, is_format_harmless};
+use trellis_env::seeded::NodeRules;
+use trellis_s3api::encryption::{ClusterKey, DEFAULT_KEY, KeyRing, Scheme, Seal, SecretKey, is_encrypted};
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::{Metadata, hex, unhex};
+use trellis_spec::key_deletion::{Deletion, DeletionStep, KeyState};
+use trellis_spec::register::OpId;
+use trellis_spec::row::{Address, Blob, Row};
+
+use super::intents::FreeSlots;
+use crate::common::cache::{Cache, Lookup};
+use crate::common::support::{CoordinatorExt, require_format};
+use crate::entries;
+use crate::entries::StoredEntry;
+use crate::keys::SecretWrapping;
+use crate::object::attributes::Headers;
+use crate::versions::Versions;
+use crate::versions::locked::LockedVersion;
+
+/// The kind of the entries.
+pub(crate) const KIND: &str = "encryption-key";
+const NAME_MAX_BYTES: usize = 64;
+/// The version number of a new key.
+const FIRST_VERSION: u32 = 1;
+/// The size of a wrapped version: a nonce, 64 hexadecimal digits and an authentication tag.
+const WRAPPED_BYTES: usize = 12 + 64 + 16;
+
+/// The cached form of a key.
+type CachedKey = Arc<UnwrappedKey>;
+
+/// A key whose versions have been decrypted.
+struct UnwrappedKey {
+    versions: BTreeMap<u32, SecretKey>,
+    /// A key that is being deleted encrypts no new objects.
+    is_being_deleted: bool,
+}
+
+impl UnwrappedKey {
+    fn get(&self, version: Option<u32>) -> Option<ClusterKey> {
+        let (version, secret) = match version {
+            Some(version) => (version, self.versions.get(&version)?),
+            None if self.is_being_deleted => return None,
+            None => self
+                .versions
+                .last_key_value()
+                .map(|(version, secret)| (*version, secret))?,
+        };
+        Some(to_cluster_key(version, secret))
+    }
+}
+
+/// An encryption key, without its key material.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Secret"))]
+pub struct SecretSummary {
+    /// The name by which S3 requests refer to the key.
+    pub name: String,
+    /// The creation time, in milliseconds since the Unix epoch. Null for the default key, which is as old as the
+    /// cluster.
+    pub created_ms: Option<u64>,
+    /// The key version that encrypts new objects.
+    pub version: u32,
+    /// When that version was created, in milliseconds since the Unix epoch. Null for the first version.
+    pub rotated_ms: Option<u64>,
+    /// Whether a deletion is in progress. The key encrypts no new objects, and existing objects stay readable until the
+    /// deletion finishes.
+    #[serde(default)]
+    pub is_being_deleted: bool,
+}
+
+/// Why an encryption key could not be created, rotated or deleted.
+#[derive(Debug, thiserror::Error)]
+pub enum SecretError {
+    /// The name is invalid.
+    #[error(
+        "an encryption key name must consist of 1 to {NAME_MAX_BYTES} letters, digits, dots, hyphens and underscores"
+    )]
+    BadName,
+    /// A key with this name already exists.
+    #[error("encryption key {0} already exists; run `trellis encryption-key rotate {0}` to create a new version")]
+    Exists(String),
+    /// No key has this name.
+    #[error("encryption key {0} does not exist; run `trellis encryption-key list` to see the existing keys")]
+    NoSuchKey(String),
+    /// A deletion of the key has started, but has not finished.
+    #[error("encryption key {0} is being deleted; run `trellis encryption-key delete {0} --yes-lose-data` to finish")]
+    BeingDeleted(String),
+    /// The default key cannot be deleted.
+    #[error("the default key cannot be deleted, because SSE-S3 objects depend on it")]
+    IsDefault,
+    /// Another command changed the key concurrently, and this one changed nothing.
+    #[error("encryption key {0} was changed concurrently; check `trellis encryption-key list` and retry if necessary")]
+    ChangedMeanwhile(String),
+    /// The cluster operation failed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// A locked version is encrypted with the key, which stays usable.
+    #[error("encryption key {0} was not deleted, because a locked version is encrypted with it: {1}")]
+    Locked(String, Box<LockedVersion>),
+}
+
+/// The JSON content of a key's entry.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Document {
+    created_ms: Option<u64>,
+    versions: BTreeMap<u32, Version>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_being_deleted: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Version {
+    since_ms: u64,
+    /// The wrapped key material, in hexadecimal.
+    wrapped: String,
+}
+
+/// The cluster's encryption keys, and the write intents that make their deletion safe ([`super::intents`]).
+#[derive(Clone)]
+pub struct EncryptionKeys {
+    pub coordinator: Arc<Coordinator>,
+    wrapping: Arc<SecretWrapping>,
+    cache: Arc<Cache<String, CachedKey>>,
+    /// The newest encryption scheme that every member can read.
+    scheme: Arc<Cache<(), Scheme>>,
+    pub(crate) free_slots: FreeSlots,
+}
+
+impl KeyRing for EncryptionKeys {
+    async fn cluster_key(&self, name: &str, version: Option<u32>) -> Result<Option<ClusterKey>, StoreError> {
+        // This version is derived from the cluster secret, so it needs no lookup.
+        if (name, version) == (DEFAULT_KEY, Some(FIRST_VERSION)) {
+            return Ok(self
+                .derived_versions()
+                .get(&FIRST_VERSION)
+                .map(|secret| to_cluster_key(FIRST_VERSION, secret)));
+        }
+        let known = match self.cache.get(&name.to_owned()) {
+            Lookup::Fresh(known) => known.get(version),
+            Lookup::NeedsRefresh(known) => {
+                let (this, name) = (self.clone(), name.to_owned());
+                self.coordinator.spawn_refresh("encryption-key-renewal", async move {
+                    this.look_up_key(&name).await.map(drop)
+                });
+                known.get(version)
+            }
+            Lookup::Miss => None,
+        };
+        match known {
+            Some(known) => Ok(Some(known)),
+            // The version may be missing from the cache because another node has just rotated the key.
+            None => Ok(self.look_up_key(name).await?.and_then(|known| known.get(version))),
+        }
+    }
+
+    fn scheme(&self) -> impl Future<Output = Scheme> + Send {
+        self.newest_scheme()
+    }
+
+    fn fill_random(&self, bytes: &mut [u8]) {
+        self.coordinator.env.random.fill(bytes);
+    }
+}
+
+fn to_cluster_key(version: u32, secret: &SecretKey) -> ClusterKey {
+    ClusterKey {
+        version,
+        secret: secret.clone(),
+    }
+}
+
+impl EncryptionKeys {
+    pub fn new(coordinator: Arc<Coordinator>, wrapping: Arc<SecretWrapping>) -> Self {
+        EncryptionKeys {
+            cache: Arc::new(Cache::new(&coordinator)),
+            scheme: Arc::new(Cache::new(&coordinator)),
+            free_slots: FreeSlots::default(),
+            wrapping,
+            coordinator,
+        }
+    }
+
+    /// The first version of the default key, which is derived from the cluster secret.
+    pub(crate) fn default_key(&self) -> &SecretKey {
+        self.wrapping.default_key()
+    }
+
+    /// The scheme for new objects: AES-GCM once every member is known to read it, and counter mode until then.
+    ///
+    /// Finding out takes a request to every member until this node stores such an object itself, so the result is
+    /// cached.
+    async fn newest_scheme(&self) -> Scheme {
+        match self.scheme.get(&()) {
+            Lookup::Fresh(scheme) => scheme,
+            Lookup::NeedsRefresh(scheme) => {
+                let this = self.clone();
+                self.coordinator.spawn_refresh("encryption-scheme-refresh", async move {
+                    this.look_up_scheme().await;
+                    Ok(())
+                });
+                scheme
+            }
+            Lookup::Miss => Box::pin(self.look_up_scheme()).await,
+        }
+    }
+
+    async fn look_up_scheme(&self) -> Scheme {
+        let scheme = match is_format_harmless(&self.coordinator, SINCE_AUTHENTICATED_ENCRYPTION).await {
+            true => Scheme::Gcm,
+            false => Scheme::Ctr,
+        };
+        // Cached from the end of the lookup, which lasts longer than a cache entry if a member does not respond.
+        self.scheme.insert((), scheme, self.scheme.now());
+        scheme
+    }
+
+    /// Rejects an encrypted object while some node could not read it.
+    pub(crate) async fn admit_encrypted(&self, metadata: &Metadata) -> Result<(), StoreError> {
+        match is_encrypted(&metadata.beside) {
+            true => require_format(&self.coordinator, SINCE_ENTRIES).await,
+            false => Ok(()),
+        }
+    }
+
+    fn derived_versions(&self) -> BTreeMap<u32, SecretKey> {
+        BTreeMap::from([(FIRST_VERSION, self.wrapping.default_key().clone())])
+    }
+
+    async fn look_up_key(&self, name: &str) -> Result<Option<CachedKey>, StoreError> {
+        let since = self.cache.now();
+        let document = self.read_document(name).await?.map(|(document, _)| document);
+        let document = document.unwrap_or_default();
+        let mut versions = match name {
+            DEFAULT_KEY => self.derived_versions(),
+            _ => BTreeMap::new(),
+        };
+        for (number, version) in document.versions {
+            versions.insert(number, unwrap_version(&self.wrapping, name, number, &version)?);
+        }
+        if versions.is_empty() {
+            self.cache.remove(&name.to_owned());
+            return Ok(None);
+        }
+        let known = Arc::new(UnwrappedKey {
+            versions,
+            is_being_deleted: document.is_being_deleted,
+        });
+        self.cache.insert(name.to_owned(), Arc::clone(&known), since);
+        Ok(Some(known))
+    }
+
+    async fn read_document(&self, name: &str) -> Result<Option<(Document, StoredEntry)>, StoreError> {
+        let Some(stored) = entries::get(&self.coordinator, KIND, name).await? else {
+            return Ok(None);
+        };
+        let document = decode_document(name, &stored.text)?;
+        Ok(Some((document, stored)))
+    }
+
+    fn generate_version(&self, name: &str, number: u32) -> Version {
+        let mut secret = [0; 32];
+        self.fill_random(&mut secret);
+        let random = &*self.coordinator.env.random;
+        let wrapped = self
+            .wrapping
+            .wrap(random, &associated_data(name, number), &hex(&secret));
+        Version {
+            since_ms: self.coordinator.now_ms(),
+            wrapped: hex(&wrapped),
+        }
+    }
+
+    /// All encryption keys, ordered by name.
+    pub async fn list_secrets(&self) -> Result<Vec<SecretSummary>, SecretError> {
+        let mut documents = BTreeMap::from([(DEFAULT_KEY.to_owned(), Document::default())]);
+        for (name, text) in entries::list(&self.coordinator, KIND).await? {
+            let document = decode_document(&name, &text)?;
+            documents.insert(name, document);
+        }
+        Ok(documents
+            .iter()
+            .map(|(name, document)| summary(name, document))
+            .collect())
+    }
+
+    /// Creates an encryption key.
+    pub async fn create_secret(&self, name: &str) -> Result<SecretSummary, SecretError> {
+        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+        if !(1..=NAME_MAX_BYTES).contains(&name.len()) || !name.bytes().all(is_plain) {
+            return Err(SecretError::BadName);
+        }
+        let document = Document {
+            created_ms: Some(self.coordinator.now_ms()),
+            versions: BTreeMap::from([(FIRST_VERSION, self.generate_version(name, FIRST_VERSION))]),
+            is_being_deleted: false,
+        };
+        let exists = || SecretError::Exists(name.to_owned());
+        if name == DEFAULT_KEY {
+            return Err(exists());
+        }
+        match entries::change(&self.coordinator, KIND, name, None, Some(to_json(&document))).await? {
+            true => Ok(summary(name, &document)),
+            false => Err(exists()),
+        }
+    }
+
+    /// Adds a version to an encryption key. Objects written from now on use it.
+    pub async fn rotate_secret(&self, name: &str) -> Result<SecretSummary, SecretError> {
+        let (mut document, made_by) = match self.read_document(name).await? {
+            Some((document, _)) if document.is_being_deleted => return Err(SecretError::BeingDeleted(name.to_owned())),
+            Some((document, stored)) => (document, Some(stored.made_by)),
+            None if name == DEFAULT_KEY => (Document::default(), None),
+            None => return Err(SecretError::NoSuchKey(name.to_owned())),
+        };
+        let newest = document
+            .versions
+            .last_key_value()
+            .map_or(FIRST_VERSION, |(number, _)| *number);
+        let next = newest.saturating_add(1);
+        document.versions.insert(next, self.generate_version(name, next));
+        self.replace_entry(name, made_by, Some(to_json(&document))).await?;
+        Ok(summary(name, &document))
+    }
+
+    /// Deletes an encryption key, which makes its objects unreadable, unless one of them is locked. No write that uses
+    /// the key takes effect afterwards ([`trellis_spec::key_deletion`]).
+    pub async fn delete_secret(&self, name: &str, versions: &Versions) -> Result<(), SecretError> {
+        if name == DEFAULT_KEY {
+            return Err(SecretError::IsDefault);
+        }
+        if self.read_document(name).await?.is_none() {
+            return Err(SecretError::NoSuchKey(name.to_owned()));
+        }
+        // A rolled-back bucket can hide locked versions.
+        crate::common::support::require_reconciled(&self.coordinator).await?;
+        let (mut deletion, mut mark, mut intents, mut locked) = (Deletion::default(), None, Vec::new(), None);
+        loop {
+            let step = deletion.step::<NodeRules>();
+            match step {
+                DeletionStep::Mark => {
+                    mark = Some(self.mark_deleting(name).await?);
+                    // Nodes of earlier versions record no intents. This wait lets their cached key expire and their
+                    // writes end.
+                    let limits = &self.coordinator.limits;
+                    let in_use_ms = limits.control_cache_ms.saturating_add(limits.request_deadline_ms);
+                    self.coordinator.env.clock.sleep(Duration::from_millis(in_use_ms)).await;
+                }
+                DeletionStep::ListIntents => intents = self.list_intents(name).await?,
+                DeletionStep::Fence => self.fence_intents(std::mem::take(&mut intents)).await?,
+                DeletionStep::Erase => return self.replace_entry(name, mark, None).await,
+                DeletionStep::ScanLocks => locked = versions.find_locked(name).await?,
+                DeletionStep::Abandon => {
+                    self.unmark_deleting(name).await?;
+                    let locked = locked.expect("a deletion is abandoned only after a scan has found a lock");
+                    return Err(SecretError::Locked(name.to_owned(), Box::new(locked)));
+                }
+            }
+            match locked {
+                Some(_) => deletion.on_lock_found(),
+                None => deletion.on_done(step),
+            }
+        }
+    }
+
+    /// Removes the mark of this or an interrupted deletion, so that the key encrypts new objects again.
+    async fn unmark_deleting(&self, name: &str) -> Result<(), SecretError> {
+        match self.read_document(name).await? {
+            Some((mut document, stored)) if document.is_being_deleted => {
+                document.is_being_deleted = false;
+                self.replace_entry(name, Some(stored.made_by), Some(to_json(&document)))
+                    .await
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Marks a key as being deleted, and returns the operation that wrote the mark.
+    async fn mark_deleting(&self, name: &str) -> Result<OpId, SecretError> {
+        let missing = || SecretError::NoSuchKey(name.to_owned());
+        let (mut document, stored) = self.read_document(name).await?.ok_or_else(missing)?;
+        if !document.is_being_deleted {
+            document.is_being_deleted = true;
+            let text = Some(to_json(&document));
+            self.replace_entry(name, Some(stored.made_by), text).await?;
+        }
+        match self.read_document(name).await?.ok_or_else(missing)? {
+            (marked, stored) if marked == document => Ok(stored.made_by),
+            _ => Err(SecretError::ChangedMeanwhile(name.to_owned())),
+        }
+    }
+
+    /// Reads, without the cache, the state of the key that wraps the object key in `headers`.
+    pub(crate) async fn key_state(&self, name: &str, headers: &Headers) -> Result<KeyState, StoreError> {
+        let known = self.look_up_key(name).await?;
+        let seal = Seal::read(headers).map_err(|error| StoreError::Internal(error.to_string()))?;
+        // The name may belong to a newer key by now.
+        let wraps = |known: &CachedKey| {
+            seal.is_some_and(|seal| {
+                known
+                    .get(Some(seal.version))
+                    .is_some_and(|key| seal.is_wrapped_by(&key))
+            })
+        };
+        Ok(match known.filter(wraps) {
+            Some(known) if known.is_being_deleted => KeyState::Marked,
+            Some(_) => KeyState::Active,
+            None => KeyState::Erased,
+        })
+    }
+
+    async fn replace_entry(&self, name: &str, before: Option<OpId>, text: Option<Blob>) -> Result<(), SecretError> {
+        let changed = entries::change(&self.coordinator, KIND, name, before, text).await;
+        // Evict the key even after a failure, because the change may have taken effect.
+        self.cache.remove(&name.to_owned());
+        match changed? {
+            true => Ok(()),
+            false => Err(SecretError::ChangedMeanwhile(name.to_owned())),
+        }
+    }
+}
+
+fn unwrap_version(
+    wrapping: &SecretWrapping,
+    name: &str,
+    number: u32,
+    version: &Version,
+) -> Result<SecretKey, StoreError> {
+    let wrapped = unhex::<WRAPPED_BYTES>(&version.wrapped);
+    let secret = wrapped.and_then(|wrapped| wrapping.unwrap(&associated_data(name, number), &wrapped));
+    let secret = secret.and_then(|secret| unhex(&secret));
+    secret.map(SecretKey::new).ok_or_else(|| {
+        StoreError::Internal(format!(
+            "version {number} of the encryption key {name} cannot be decrypted"
+        ))
+    })
+}
+
+/// For each version in the row of an encryption key, whether `wrapping` decrypts it.
+pub(crate) fn try_versions(wrapping: &SecretWrapping, key: &[u8], row: &Row) -> Vec<bool> {
+    let name = key.strip_prefix(&Address::entries(KIND)[..]).map(str::from_utf8);
+    let (Some(Ok(name)), Row::Entry(entry)) = (name, row) else {
+        return Vec::new();
+    };
+    let versions = decode_document(name, &entry.text).unwrap_or_default().versions;
+    let is_readable = |(number, version)| unwrap_version(wrapping, name, number, &version).is_ok();
+    versions.into_iter().map(is_readable).collect()
+}
+
+/// The associated data that binds wrapped key material to its name and version.
+fn associated_data(name: &str, number: u32) -> String {
+    format!("encryption key {name} {number}")
+}
+
+fn decode_document(name: &str, text: &[u8]) -> Result<Document, StoreError> {
+    let unreadable = |error| StoreError::Internal(format!("the encryption key {name} cannot be read: {error}"));
+    serde_json::from_slice(text).map_err(unreadable)
+}
+
+fn to_json(document: &Document) -> Blob {
+    let json = serde_json::to_vec(document);
+    Blob::from(&json.expect("integer map keys can be serialised as JSON")[..])
+}
+
+fn summary(name: &str, document: &Document) -> SecretSummary {
+    let newest = document.versions.last_key_value();
+    let rotated = newest.filter(|(number, _)| **number > FIRST_VERSION);
+    SecretSummary {
+        name: name.to_owned(),
+        created_ms: document.created_ms,
+        version: newest.map_or(FIRST_VERSION, |(number, _)| *number),
+        rotated_ms: rotated.map(|(_, version)| version.since_ms),
+        is_being_deleted: document.is_being_deleted,
+    }
+}

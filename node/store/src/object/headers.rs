@@ -1,0 +1,178 @@
+//! Changes the mutable headers of an object, such as its tags and its ACL.
+//!
+//! The row is replaced by compare-and-swap, and keeps its version. The references to its blocks therefore stay valid
+//! regardless of their age (`trellis_spec::block::Inquiry`), and no data is copied.
+
+use std::time::Duration;
+
+use trellis_cluster::events::ChangeGuard;
+use trellis_env::boxed;
+use trellis_env::seeded::NodeRules;
+use trellis_s3api::bucket::BucketInfo;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::{BesideChange, ObjectInfo, ObjectKey};
+use trellis_spec::register::{Content, Fetch, OpId};
+use trellis_spec::row::{Object, ObjectChange, Row};
+use trellis_spec::version::VersionId;
+
+use super::Objects;
+use super::locate::{FoundVersion, ObjectRef};
+use crate::commit::{Commit, CommitMode, CommitResult, Outcome};
+use crate::common::cause::ChangeCause;
+use crate::common::index::BucketIndex;
+use crate::common::support::CoordinatorExt;
+use crate::read_failed;
+use crate::versions::unexpected;
+
+/// After this many lost races, a change no longer competes with the writes that supersede it. An unconditional write
+/// takes one round trip and a change takes three, so a steady writer could otherwise win every race.
+const LOST_RACES_MAX: u32 = 3;
+
+/// An attempt that was not confirmed as written.
+struct Attempt {
+    op: OpId,
+    /// The object that the attempt read.
+    before: Object,
+    /// The object that it proposed.
+    changed: Object,
+    event: ChangeGuard,
+    /// Whether the proposal may have taken effect.
+    is_uncertain: bool,
+}
+
+impl Objects {
+    /// Changes headers of a version. Its content, ETag and modification time stay the same.
+    #[boxed]
+    pub(crate) async fn change_headers<'a>(
+        &'a self,
+        at: ObjectRef<'a>,
+        change: &BesideChange,
+    ) -> Result<ObjectInfo, StoreError> {
+        self.coordinator.note_operation();
+        let is_null = at.id.is_none_or(|id| id == VersionId::Null);
+        if is_null && self.buckets.versioning(at.bucket).await?.is_none() {
+            match self.swap_headers(at.bucket, at.key, change).await {
+                Ok(Some(object)) => return self.describe(FoundVersion::unversioned(object)).await,
+                Ok(None) => {}
+                Err(StoreError::NoSuchKey) => return Err(at.missing()),
+                Err(error) => return Err(error),
+            }
+        }
+        let FoundVersion { object, version, .. } = self.locate(at, Fetch::Head).await?;
+        let (id, _) = version.ok_or_else(unexpected)?;
+        let amendment = ObjectChange {
+            headers: change.clone(),
+            ..ObjectChange::default()
+        };
+        let amended = self.amend(at, (id, &object), amendment, ChangeCause::of_headers(change));
+        self.describe(amended.await?.ok_or_else(unexpected)?).await
+    }
+
+    /// Changes an object in a bucket without versioning. A race that is lost to another write is retried until the
+    /// request deadline. Returns `None` if the bucket turns out to have versioning.
+    async fn swap_headers(
+        &self,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        change: &BesideChange,
+    ) -> Result<Option<Object>, StoreError> {
+        let (clock, target) = (&self.coordinator.env.clock, BucketIndex::of(bucket).object(key));
+        let deadline = clock.monotonic() + Duration::from_millis(self.coordinator.limits.request_deadline_ms);
+        let (mut lost, mut lost_races, mut was_uncertain) = (None::<Attempt>, 0, false);
+        loop {
+            // Once an attempt may have taken effect, no error may suggest that nothing was written.
+            let failed = move |error| {
+                if was_uncertain {
+                    StoreError::OutcomeUnknown
+                } else {
+                    error
+                }
+            };
+            let found = self.coordinator.read(&target, Fetch::Full).await;
+            let found = found.map_err(|error| failed(read_failed(error)))?;
+            self.buckets.check_gate(bucket, found.gate).await.map_err(failed)?;
+            if found.gate.invalidates_unversioned_read::<NodeRules>() {
+                return if was_uncertain {
+                    Err(StoreError::OutcomeUnknown)
+                } else {
+                    Ok(None)
+                };
+            }
+            let accepted = found.accepted.ok_or(StoreError::NoSuchKey)?;
+            let current = accepted.content.live().and_then(Row::object);
+            let current = current.ok_or(StoreError::NoSuchKey)?;
+            if let Some(attempt) = lost.take() {
+                if accepted.op == attempt.op {
+                    attempt.event.made(accepted.ballot);
+                    return Ok(Some(attempt.changed));
+                }
+                // Its event stays unsettled, and is delivered like that of any write with an unknown outcome.
+                if is_superseded(&attempt.before, current, change) {
+                    return Ok(Some(attempt.changed));
+                }
+                if !attempt.is_uncertain {
+                    attempt.event.not_made();
+                }
+            }
+            let (before, mut row) = (
+                current.clone(),
+                accepted.content.live().ok_or(StoreError::NoSuchKey)?.clone(),
+            );
+            let object = row.object_mut().ok_or(StoreError::NoSuchKey)?;
+            for (name, value) in change {
+                match value {
+                    Some(value) => object.headers.insert(name.clone(), value.clone()),
+                    None => object.headers.remove(name),
+                };
+            }
+            let changed = object.clone();
+            let op = self.coordinator.fresh_op();
+            let commit = Commit {
+                bucket,
+                key,
+                op,
+                content: Content::Value(row),
+                cause: ChangeCause::of_headers(change),
+                mode: CommitMode::Replace { current: accepted.op },
+            };
+            let Outcome { result, event } = self.committer.commit(commit).await.map_err(failed)?;
+            let is_uncertain = match result {
+                Ok(CommitResult::Done(_)) => return Ok(Some(changed)),
+                Ok(CommitResult::Rejected(_) | CommitResult::Versioned) => false,
+                Err(StoreError::OutcomeUnknown) => true,
+                Err(error) => return Err(failed(error)),
+            };
+            was_uncertain |= is_uncertain;
+            lost_races += 1;
+            let is_late = clock.monotonic() >= deadline;
+            if is_uncertain || (lost_races >= LOST_RACES_MAX && !is_late) {
+                lost = Some(Attempt {
+                    op,
+                    before,
+                    changed,
+                    event,
+                    is_uncertain,
+                });
+            } else {
+                event.not_made();
+            }
+            if is_late {
+                return Err(if was_uncertain {
+                    StoreError::OutcomeUnknown
+                } else {
+                    StoreError::SlowDown
+                });
+            }
+        }
+    }
+}
+
+/// Whether other writes have replaced the object, or every header of the change, between the reads of `before` and
+/// `current`.
+///
+/// The change can then be ordered immediately before such a write, which happened during the request and hides its
+/// effect. It is complete whether or not its proposal was accepted; repeating it could apply it twice.
+fn is_superseded(before: &Object, current: &Object, change: &BesideChange) -> bool {
+    let was_replaced = |name| before.headers.get(name) != current.headers.get(name);
+    before.version != current.version || change.keys().all(was_replaced)
+}

@@ -1,0 +1,199 @@
+//! Incomplete multipart uploads are removed with their bucket, or aborted when they are idle.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join;
+use futures_util::stream;
+use trellis_cluster::Limits;
+use trellis_env::simulation::Simulation;
+use trellis_s3api::body::Body as Incoming;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::condition::WriteCondition;
+use trellis_s3api::store::multipart::{Completion, NamedPart, PartInfo};
+use trellis_s3api::store::scan::UploadId;
+use trellis_s3api::store::{ObjectStore, PartTarget};
+
+use super::collection::{Cluster, LONG, block_hashes, bytes, limits};
+use crate::fixtures::key;
+
+const HOUR: Duration = Duration::from_secs(3600);
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+impl Cluster {
+    /// Sends one completion request to the node `at`.
+    async fn try_to_complete(&self, at: usize, upload: &UploadId, part: &PartInfo) -> Result<(), StoreError> {
+        let named = NamedPart {
+            number: part.number,
+            etag: part.etag.clone(),
+            checksum: None,
+        };
+        let completion = Completion {
+            parts: vec![named],
+            ..Completion::default()
+        };
+        let (key, condition) = (key("a"), WriteCondition::none());
+        let made = self.stores[at].complete_upload(&self.origin, &self.bucket, &key, upload, completion, condition);
+        made.await.map(drop)
+    }
+
+    async fn delete_bucket(&self, at: usize) -> Result<(), StoreError> {
+        self.stores[at].delete_bucket(&self.origin, &self.bucket).await
+    }
+
+    async fn is_open(&self, upload: &UploadId) -> bool {
+        let parts = self.stores[1].list_parts(&self.bucket, &key("a"), upload, 0, 10).await;
+        match parts {
+            Ok(_) => true,
+            Err(StoreError::NoSuchUpload) => false,
+            Err(error) => panic!("{error}"),
+        }
+    }
+}
+
+/// Retries a request until it has a definite result, as a client does.
+async fn retry_until_decided(request: impl AsyncFn() -> Result<(), StoreError>) -> Result<(), StoreError> {
+    loop {
+        match request().await {
+            Err(StoreError::SlowDown | StoreError::OutcomeUnknown | StoreError::Unavailable(_)) => {}
+            result => return result,
+        }
+    }
+}
+
+#[test]
+fn parts_are_collected_when_their_bucket_is_deleted() {
+    Simulation::run(1, |simulation| async move {
+        let cluster = Cluster::start(simulation).await;
+        let upload = cluster.start_upload("a").await;
+        // A short part, and one whose block list needs manifest pages.
+        cluster.part("a", &upload, 1, &bytes(1, 2)).await;
+        cluster.part("a", &upload, 2, &bytes(2, 70)).await;
+        cluster.sleep(LONG).await;
+        assert_eq!(cluster.stored(&[0]).len(), 72);
+        cluster.delete_bucket(1).await.unwrap();
+        cluster.sleep(LONG).await;
+        assert_eq!(cluster.stored(&[0, 1, 2]), BTreeSet::new());
+    });
+}
+
+#[test]
+fn exactly_one_of_a_completion_and_a_bucket_deletion_succeeds() {
+    let (mut completed, mut deleted) = (0, 0);
+    for seed in 0..30 {
+        let exists = Simulation::run(seed, |simulation| async move {
+            let cluster = Cluster::start(simulation.clone()).await;
+            let (upload, content) = (cluster.start_upload("a").await, bytes(1, 2));
+            let part = cluster.part("a", &upload, 1, &content).await;
+            let [sooner, later] = [0, 1].map(|_| simulation.draw_duration(Duration::from_millis(20)));
+            let complete = async {
+                simulation.sleep(sooner).await;
+                retry_until_decided(async || cluster.try_to_complete(0, &upload, &part).await).await
+            };
+            let delete = async {
+                simulation.sleep(later).await;
+                retry_until_decided(async || cluster.delete_bucket(1).await).await
+            };
+            match join(complete, delete).await {
+                (Ok(()), Err(StoreError::BucketNotEmpty)) => {
+                    assert_eq!(cluster.get("a").await.unwrap(), content, "seed {seed}");
+                    true
+                }
+                (Err(StoreError::NoSuchBucket | StoreError::NoSuchUpload), Ok(())) => {
+                    cluster.sleep(LONG).await;
+                    assert_eq!(cluster.stored(&[0, 1, 2]), BTreeSet::new(), "seed {seed}");
+                    false
+                }
+                result => panic!("seed {seed}: {result:?}"),
+            }
+        });
+        *(if exists { &mut completed } else { &mut deleted }) += 1;
+    }
+    assert!(completed > 0 && deleted > 0, "{completed} {deleted}");
+}
+
+/// The default upload timeouts, with rare collector rounds so that a week is quick to simulate.
+pub(super) fn default_upload_limits() -> Limits {
+    let Limits {
+        upload_valid_s,
+        upload_idle_s,
+        ..
+    } = Limits::default();
+    Limits {
+        upload_valid_s,
+        upload_idle_s,
+        // Every part gets the same timeout as one of unknown size.
+        upload_least_s: upload_valid_s,
+        collect_pause_ms: 3_600_000,
+        ..limits()
+    }
+}
+
+#[test]
+fn upload_is_aborted_after_a_week_without_writes() {
+    Simulation::run(2, |simulation| async move {
+        let cluster = Cluster::start_with(simulation, default_upload_limits()).await;
+        let (left, used) = (cluster.start_upload("a").await, cluster.start_upload("a").await);
+        cluster.part("a", &left, 1, &bytes(1, 2)).await;
+        for _ in 0..13 {
+            cluster.sleep(DAY / 2).await;
+            assert!(cluster.is_open(&left).await, "the upload was aborted too early");
+        }
+        let part = cluster.part("a", &used, 1, &bytes(2, 1)).await;
+        let seen = cluster.stores[2].unfinished_uploads().unwrap();
+        assert_eq!((seen.count, seen.bytes), (2, bytes(1, 2).len() as u64));
+        cluster.sleep(DAY).await;
+        assert!(!cluster.is_open(&left).await && cluster.is_open(&used).await);
+        cluster.sleep(2 * DAY).await;
+        assert_eq!(cluster.stored(&[0, 1, 2]), block_hashes(&bytes(2, 1)));
+        let seen = cluster.stores[2].unfinished_uploads().unwrap();
+        assert_eq!((seen.count, seen.bytes), (1, part.size));
+        cluster.complete("a", &used, &[part]).await;
+    });
+}
+
+#[test]
+fn upload_is_not_aborted_while_a_part_is_in_flight() {
+    Simulation::run(3, |simulation| async move {
+        let cluster = Cluster::start_with(simulation, default_upload_limits()).await;
+        let upload = cluster.start_upload("a").await;
+        cluster.sleep(7 * DAY - HOUR).await;
+        let (content, clock) = (bytes(1, 12), cluster.nodes[0].env().clock);
+        let size = content.len();
+        let chunks = content
+            .chunks(size / 12)
+            .map(Bytes::copy_from_slice)
+            .collect::<Vec<_>>();
+        let slowly = stream::unfold((chunks.into_iter(), clock), |(mut chunks, clock)| async move {
+            clock.sleep(HOUR).await;
+            chunks.next().map(|chunk| (Ok(chunk), (chunks, clock)))
+        });
+        let target = PartTarget {
+            key: key("a"),
+            upload: upload.clone(),
+            number: 1,
+        };
+        let body = Incoming::from_stream(Box::pin(slowly), size as u64);
+        let part = cluster.stores[0]
+            .put_part(&cluster.origin, &cluster.bucket, &target, body)
+            .await;
+        cluster.sleep(HOUR).await;
+        cluster.complete("a", &upload, &[part.unwrap()]).await;
+        assert_eq!(cluster.get("a").await.unwrap(), content);
+    });
+}
+
+#[test]
+fn idle_uploads_are_kept_if_expiry_is_disabled() {
+    Simulation::run(4, |simulation| async move {
+        let never = Limits {
+            upload_idle_s: 0,
+            ..default_upload_limits()
+        };
+        let cluster = Cluster::start_with(simulation, never).await;
+        let upload = cluster.start_upload("a").await;
+        cluster.sleep(20 * DAY).await;
+        assert!(cluster.is_open(&upload).await);
+    });
+}

@@ -1,0 +1,256 @@
+//! The setup before the faults, and the checks of the recovery phase after them.
+
+use std::time::Duration;
+
+use trellis_s3api::bucket::BucketInfo;
+use trellis_spec::register::WriteMode;
+
+use super::redundancy;
+use crate::history::{Condition, Outcome};
+use crate::simulation::clients::session::{ObjectPath, Session, Size, WaitMode};
+use crate::simulation::clients::transient::{self, BucketLookup};
+use crate::simulation::config::params::ClockSkew;
+use crate::simulation::faults::relayout;
+use crate::simulation::records::journal::{MAIN_BUCKET, scope};
+use crate::simulation::{World, shards};
+
+/// The number of the client that runs the setup and the checks. Other clients are numbered from one.
+const INSPECTOR: u32 = 0;
+/// The attempts of an operation that can need a retry even without faults.
+const TRIES_MAX: usize = 5;
+/// The delay between two attempts.
+const RETRY_DELAY: Duration = Duration::from_secs(2);
+/// Longer than the largest clock skew. Only after this time is a row from a clock that was far ahead certain to be
+/// overwritten, and an interrupted completion of an upload treated as abandoned.
+const LARGE_SKEW_RECOVERY_TIME: Duration = Duration::from_secs(40 * 60);
+/// The number of existing keys that are overwritten, and below it the number of new keys that are written.
+const REWRITTEN_MAX: usize = 12;
+const NEW_KEYS: usize = 6;
+/// If a run has more keys, only a sample of this size is read. All keys are listed.
+const KEYS_READ_MAX: usize = 200;
+
+/// Creates the main bucket, which no client deletes.
+pub(crate) async fn set_up(world: &World) {
+    let session = Session::new(INSPECTOR, world, WaitMode::Forever);
+    for _ in 0..TRIES_MAX {
+        let created = session.create_bucket(0, MAIN_BUCKET).await;
+        // In strict mode, a write has an unknown outcome if anti-entropy repair settles it before it finishes.
+        if created != Outcome::Done {
+            drop(session.find_bucket(0, MAIN_BUCKET).await);
+        }
+        if world.journal.main_bucket().is_some() {
+            break;
+        }
+    }
+    assert!(world.journal.main_bucket().is_some(), "no fault has been injected yet");
+}
+
+/// Checks that every operation succeeds again, and that all nodes return the same data.
+pub(crate) async fn verify(world: &World) {
+    let inspector = Inspector {
+        session: Session::new(INSPECTOR, world, WaitMode::Forever),
+        world,
+    };
+    let Some(bucket) = world.journal.main_bucket() else {
+        return;
+    };
+    let paths = inspector.paths(&bucket);
+    inspector.read_everywhere(&paths).await;
+    inspector.list_everywhere(&bucket).await;
+    redundancy::verify(world).await;
+    shards::verify(world).await;
+    inspector.read_without_each(&paths).await;
+    inspector.write_new_keys(&bucket).await;
+    if world.params.clocks == ClockSkew::Large {
+        world.sim.sleep(LARGE_SKEW_RECOVERY_TIME).await;
+    }
+    inspector.overwrite_keys(&paths).await;
+    inspector.delete_buckets().await;
+}
+
+struct Inspector<'a> {
+    session: Session,
+    world: &'a World,
+}
+
+impl Inspector<'_> {
+    fn nodes(&self) -> usize {
+        self.world.cluster.len()
+    }
+
+    /// The keys that were ever used in a bucket, sampled down to [`KEYS_READ_MAX`].
+    fn paths(&self, bucket: &BucketInfo) -> Vec<ObjectPath> {
+        let scope = scope(bucket);
+        let keys = self.world.journal.keys();
+        let within: Vec<&str> = keys.iter().filter_map(|key| key.strip_prefix(&scope)).collect();
+        let step = within.len().div_ceil(KEYS_READ_MAX).max(1);
+        within
+            .into_iter()
+            .step_by(step)
+            .map(|key| ObjectPath {
+                bucket: bucket.clone(),
+                key: key.to_owned(),
+            })
+            .collect()
+    }
+
+    fn fail(&self, path: &ObjectPath, what: &str) {
+        self.world
+            .journal
+            .fail_key(path.name(), format!("without faults, {what}"));
+    }
+
+    /// Reads every key through every node. The history checker decides whether the results agree, because any read may
+    /// return an unacknowledged write that only a few disks hold.
+    async fn read_everywhere(&self, paths: &[ObjectPath]) {
+        for path in paths {
+            for at in 0..self.nodes() {
+                self.read(at, path).await;
+            }
+        }
+    }
+
+    async fn read(&self, at: usize, path: &ObjectPath) -> Outcome {
+        let outcome = self.session.get(at, path).await;
+        if let Outcome::Unknown { why } = &outcome {
+            self.fail(path, &format!("node {at} cannot read it: {why}"));
+        }
+        outcome
+    }
+
+    async fn list_everywhere(&self, bucket: &BucketInfo) {
+        for at in 0..self.nodes() {
+            let last = self.session.list_all_pages(at, bucket, 1_000).await;
+            if !matches!(last, Outcome::Page { .. }) {
+                let name = bucket.name.as_str();
+                let failure = format!("without faults, {name} cannot be listed, starting at node {at}: {last:?}");
+                self.world.journal.fail(failure);
+            }
+        }
+    }
+
+    /// Reads every key with each node down in turn. Every value that was read must be on a majority, with its blocks.
+    async fn read_without_each(&self, paths: &[ObjectPath]) {
+        if relayout::replicas(self.world) < 3 {
+            return;
+        }
+        for offline in 0..self.nodes() {
+            self.world.cluster.node(offline).crash();
+            let others: Vec<usize> = (0..self.nodes()).filter(|at| *at != offline).collect();
+            for (number, path) in paths.iter().enumerate() {
+                self.read(others[number % others.len()], path).await;
+            }
+            self.world.cluster.start(offline);
+        }
+    }
+
+    /// Checks that every kind of write has a definite outcome on keys that were used during the faults.
+    async fn overwrite_keys(&self, paths: &[ObjectPath]) {
+        for (number, path) in paths.iter().rev().take(REWRITTEN_MAX).enumerate() {
+            let at = |offset: usize| (number + offset) % self.nodes();
+            self.write(at(0), path, Condition::Always, &[Outcome::Done]).await;
+            self.write(at(1), path, Condition::Absent, &[Outcome::Refused, Outcome::Done])
+                .await;
+            self.write(at(2), path, Condition::Present, &[Outcome::Refused, Outcome::Done])
+                .await;
+            self.delete(at(0), path).await;
+        }
+    }
+
+    /// Checks that every kind of write has the expected outcome on new keys.
+    async fn write_new_keys(&self, bucket: &BucketInfo) {
+        for number in 0..NEW_KEYS {
+            let at = |offset: usize| (number + offset) % self.nodes();
+            let path = ObjectPath {
+                bucket: bucket.clone(),
+                key: format!("peace/{number}"),
+            };
+            self.write(at(0), &path, Condition::Absent, &[Outcome::Done]).await;
+            self.write(at(1), &path, Condition::Absent, &[Outcome::Refused]).await;
+            let Outcome::Found { value } = self.read(at(2), &path).await else {
+                self.fail(&path, "the object is missing after it was written");
+                continue;
+            };
+            self.write(at(1), &path, Condition::Is(value.clone()), &[Outcome::Done])
+                .await;
+            self.write(at(2), &path, Condition::Is(value), &[Outcome::Refused])
+                .await;
+            self.delete(at(0), &path).await;
+            self.write(at(2), &path, Condition::Present, &[Outcome::Refused]).await;
+            self.write(at(1), &path, Condition::Always, &[Outcome::Done]).await;
+        }
+    }
+
+    /// In strict mode, a write that encounters a newer stamp has an unknown outcome. Its retry uses a higher stamp.
+    async fn write(&self, at: usize, path: &ObjectPath, condition: Condition, expected: &[Outcome]) {
+        let size = if self.world.sim.percent(50) {
+            Size::Large
+        } else {
+            Size::Small
+        };
+        let mut outcome = self.session.put(at, path, size, condition.clone()).await;
+        if condition.is_always() && self.is_strict() && matches!(outcome, Outcome::Unknown { .. }) {
+            outcome = self.session.put(at, path, size, condition.clone()).await;
+        }
+        if !expected.contains(&outcome) {
+            self.fail(
+                path,
+                &format!("a write at node {at} with {condition:?} returned {outcome:?}, not {expected:?}"),
+            );
+        }
+    }
+
+    async fn delete(&self, at: usize, path: &ObjectPath) {
+        let mut outcome = self.session.delete(at, path, Condition::Always).await;
+        if self.is_strict() && matches!(outcome, Outcome::Unknown { .. }) {
+            outcome = self.session.delete(at, path, Condition::Always).await;
+        }
+        if outcome != Outcome::Done {
+            self.fail(path, &format!("deleting it at node {at} ended with {outcome:?}"));
+        }
+    }
+
+    fn is_strict(&self) -> bool {
+        self.world.params.limits.unconditional_writes == WriteMode::Strict
+    }
+
+    /// Checks that transient buckets can still be created and deleted, and that deleted buckets stay empty.
+    async fn delete_buckets(&self) {
+        for (number, name) in transient::NAMES.into_iter().enumerate() {
+            let at = number % self.nodes();
+            self.world.sim.sleep(RETRY_DELAY).await;
+            self.remove(at, name).await;
+            let created = self.session.create_bucket(at, name).await;
+            // An earlier creation with an unknown outcome may still take effect.
+            if !matches!(created, Outcome::Done | Outcome::Refused) {
+                self.world
+                    .journal
+                    .fail(format!("without faults, creating {name} ended with {created:?}"));
+            }
+            self.remove((at + 1) % self.nodes(), name).await;
+        }
+        for bucket in self.world.journal.buckets() {
+            if bucket.name.as_str() != MAIN_BUCKET {
+                self.session.record_empty_since(self.world.journal.now(), &bucket);
+            }
+        }
+    }
+
+    async fn remove(&self, at: usize, name: &str) {
+        let mut last = None;
+        for _ in 0..TRIES_MAX {
+            match self.session.find_bucket(at, name).await {
+                Some(BucketLookup::Missing) => return,
+                Some(BucketLookup::Bucket(bucket)) => last = Some(self.session.empty_and_delete(at, &bucket).await),
+                None => {}
+            }
+            if last == Some(Outcome::Done) {
+                return;
+            }
+            self.world.sim.sleep(RETRY_DELAY).await;
+        }
+        self.world.journal.fail(format!(
+            "without faults, deleting {name} at node {at} ended with {last:?}"
+        ));
+    }
+}

@@ -1,0 +1,270 @@
+//! The inputs that identify a run: its seed, fault profile, size and injected bug.
+
+use std::collections::BTreeSet;
+use std::fmt::{self, Display, Formatter};
+use std::time::Duration;
+
+use clap::ValueEnum;
+
+use crate::simulation::Sabotage;
+
+/// The inputs of a run. They determine every random choice in it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Setup {
+    /// The seed of the random number generator.
+    pub seed: u64,
+    /// The number of nodes.
+    pub nodes: usize,
+    /// The workload and the faults.
+    pub profile: FaultProfile,
+    /// The injected bug, if any.
+    pub sabotage: Sabotage,
+    /// Upper bounds on the size of the run.
+    pub scale: Scale,
+}
+
+/// The workload of a run, and the faults that it injects.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+pub enum FaultProfile {
+    /// Faults of every kind, with pauses, for long enough to cover all events of normal operation.
+    #[default]
+    Varied,
+    /// A few seconds of layout changes in rapid succession, with a different delay on each connection, while all
+    /// clients use a few keys.
+    Storm,
+    /// Like `varied`, with a bucket of thousands of keys: listings have many pages, syncs many rows, and anti-entropy
+    /// many leaves.
+    Plenty,
+    /// Crashes and network faults, while files of one node are corrupted, truncated and lost. Requires at least three
+    /// nodes.
+    Decay,
+    /// Clients use versions, Object Lock and lifecycle rules. The seed selects the faults of `varied`, `storm` or `decay`.
+    Versions,
+    /// Clients use K2V items. The seed selects the faults of `varied`, `storm` or `decay`.
+    K2v,
+    /// Shards are split and merged, with more nodes than replicas. Every third seed uses the workload of `versions`. The seed
+    /// selects the faults of `varied`, `storm` or `decay`.
+    Shards,
+    /// Clients use local reads and searches. Odd seeds also split and merge shards, and every third seed adds bounded reads to
+    /// the workload of `versions`. The seed selects the faults of `varied`, `storm` or `decay`.
+    Reads,
+    /// A minority of the clocks is wrong by years, also while other nodes are down. Nothing may be deleted early, and every
+    /// key must be writable afterwards.
+    Dates,
+    /// One node is restored from an old snapshot, and restarts while its peers are up or down. Requires at least three nodes.
+    Snapshots,
+}
+
+/// Bounds on the parameters that a seed generates, which are lowered to shrink a failing run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Scale {
+    /// The maximum number of clients.
+    pub clients_max: u32,
+    /// The maximum number of keys in concurrent use.
+    pub keys_max: usize,
+    /// The maximum duration of the fault phase, in seconds.
+    pub safety_max_s: u64,
+    /// The classes of faults that are disabled.
+    pub spared: BTreeSet<FaultClass>,
+}
+
+/// A class of faults.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+pub enum FaultClass {
+    /// Nodes crash.
+    Processes,
+    /// Connections are cut; messages are lost, duplicated and delayed.
+    Links,
+    /// Disks fill up, fail and corrupt data.
+    Disks,
+    /// Clocks jump and drift.
+    Clocks,
+    /// The layout changes repeatedly.
+    Layouts,
+}
+
+impl Setup {
+    /// A full-size run with the `varied` profile and no injected bug.
+    pub fn new(seed: u64, nodes: usize) -> Self {
+        Setup {
+            seed,
+            nodes,
+            profile: FaultProfile::Varied,
+            sabotage: Sabotage::None,
+            scale: Scale::default(),
+        }
+    }
+
+    /// A run with the `storm` profile.
+    pub fn storm(seed: u64, nodes: usize) -> Self {
+        Setup::under(FaultProfile::Storm, seed, nodes)
+    }
+
+    /// A run with thousands of keys.
+    pub fn plenty(seed: u64, nodes: usize) -> Self {
+        Setup::under(FaultProfile::Plenty, seed, nodes)
+    }
+
+    /// A run in which the files of one node are corrupted.
+    pub fn decay(seed: u64, nodes: usize) -> Self {
+        Setup::under(FaultProfile::Decay, seed, nodes)
+    }
+
+    /// A run with the workload for versioned buckets.
+    pub fn versions(seed: u64, nodes: usize) -> Self {
+        Setup::under(FaultProfile::Versions, seed, nodes)
+    }
+
+    /// A run with the K2V workload.
+    pub fn k2v(seed: u64, nodes: usize) -> Self {
+        Setup::under(FaultProfile::K2v, seed, nodes)
+    }
+
+    /// A run in which shards are split and merged.
+    pub fn shards(seed: u64, nodes: usize) -> Self {
+        Setup::under(FaultProfile::Shards, seed, nodes)
+    }
+
+    /// A run with local reads.
+    pub fn reads(seed: u64, nodes: usize) -> Self {
+        Setup::under(FaultProfile::Reads, seed, nodes)
+    }
+
+    /// A run with clocks that are wrong by years.
+    pub fn dates(seed: u64, nodes: usize) -> Self {
+        Setup::under(FaultProfile::Dates, seed, nodes)
+    }
+
+    /// A run in which a node is restored from a snapshot.
+    pub fn snapshots(seed: u64, nodes: usize) -> Self {
+        Setup::under(FaultProfile::Snapshots, seed, nodes)
+    }
+
+    fn under(profile: FaultProfile, seed: u64, nodes: usize) -> Self {
+        Setup {
+            profile,
+            scale: profile.scale(),
+            ..Setup::new(seed, nodes)
+        }
+    }
+}
+
+impl FaultProfile {
+    /// The largest parameters that any seed generates with this profile.
+    pub fn scale(self) -> Scale {
+        let (clients_max, keys_max, safety_max_s) = match self {
+            FaultProfile::Varied | FaultProfile::Decay | FaultProfile::Shards => (9, 7, 30),
+            FaultProfile::Storm => (10, 3, 6),
+            FaultProfile::Versions => (9, 3, 30),
+            FaultProfile::Reads => (9, 3, 20),
+            FaultProfile::Dates | FaultProfile::Snapshots => (4, 3, 30),
+            FaultProfile::K2v => (9, 6, 30),
+            FaultProfile::Plenty => (9, 5_000, 10),
+        };
+        Scale {
+            clients_max,
+            keys_max,
+            safety_max_s,
+            spared: BTreeSet::new(),
+        }
+    }
+}
+
+impl Default for Scale {
+    /// The scale of the `varied` profile.
+    fn default() -> Self {
+        FaultProfile::Varied.scale()
+    }
+}
+
+impl Scale {
+    /// The scales that reduce this one in a single dimension.
+    pub fn smaller(&self) -> Vec<Scale> {
+        let mut smaller: Vec<Scale> = FaultClass::value_variants()
+            .iter()
+            .filter(|class| !self.spared.contains(class))
+            .map(|class| self.sparing(*class))
+            .collect();
+        let (clients_max, keys_max) = (self.clients_max.div_ceil(2), self.keys_max.div_ceil(2));
+        let safety_max_s = self.safety_max_s.div_ceil(2);
+        smaller.push(Scale {
+            safety_max_s,
+            ..self.clone()
+        });
+        smaller.push(Scale {
+            clients_max,
+            ..self.clone()
+        });
+        smaller.push(Scale {
+            keys_max,
+            ..self.clone()
+        });
+        smaller.retain(|scale| scale != self);
+        smaller
+    }
+
+    /// The maximum duration of the fault phase.
+    pub(crate) fn safety_max(&self) -> Duration {
+        Duration::from_secs(self.safety_max_s)
+    }
+
+    fn sparing(&self, class: FaultClass) -> Scale {
+        let mut scale = self.clone();
+        scale.spared.insert(class);
+        scale
+    }
+}
+
+impl Display for FaultClass {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            FaultClass::Processes => "processes",
+            FaultClass::Links => "links",
+            FaultClass::Disks => "disks",
+            FaultClass::Clocks => "clocks",
+            FaultClass::Layouts => "layouts",
+        })
+    }
+}
+
+impl Display for FaultProfile {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            FaultProfile::Varied => "varied",
+            FaultProfile::Storm => "storm",
+            FaultProfile::Plenty => "plenty",
+            FaultProfile::Decay => "decay",
+            FaultProfile::Versions => "versions",
+            FaultProfile::K2v => "k2v",
+            FaultProfile::Shards => "shards",
+            FaultProfile::Reads => "reads",
+            FaultProfile::Dates => "dates",
+            FaultProfile::Snapshots => "snapshots",
+        })
+    }
+}
+
+impl Display for Setup {
+    /// Formats the arguments of `simulate` that reproduce the run.
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let (scale, full) = (&self.scale, self.profile.scale());
+        write!(
+            f,
+            "--seed {} --nodes {} --profile {}",
+            self.seed, self.nodes, self.profile
+        )?;
+        if self.sabotage != Sabotage::None {
+            write!(f, " --sabotage {}", self.sabotage)?;
+        }
+        if scale.clients_max != full.clients_max {
+            write!(f, " --clients-max {}", scale.clients_max)?;
+        }
+        if scale.keys_max != full.keys_max {
+            write!(f, " --keys-max {}", scale.keys_max)?;
+        }
+        if scale.safety_max_s != full.safety_max_s {
+            write!(f, " --safety-max-s {}", scale.safety_max_s)?;
+        }
+        scale.spared.iter().try_for_each(|class| write!(f, " --spare {class}"))
+    }
+}

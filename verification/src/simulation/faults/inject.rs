@@ -1,0 +1,305 @@
+//! Injects faults while the clients run, and ends them afterwards.
+//!
+//! Up to five injectors run concurrently, one each for processes, links, disks, clocks and layouts. Each injects one
+//! fault at a time and reverts it before the next, so that the cluster can recover after the last one.
+
+use std::time::Duration;
+
+use trellis_node::storage::Blocks;
+use trellis_node::testing::network::Faults;
+
+use super::{decay, relayout, storm};
+use crate::simulation::config::params::{ClockSkew, Params, Rot};
+use crate::simulation::config::setup::{FaultClass, FaultProfile};
+use crate::simulation::{World, shards};
+
+/// The longest duration of a network fault.
+const BAD_LINKS_MAX: Duration = Duration::from_secs(5);
+/// The longest duration of a disk fault.
+const BAD_DISK_MAX: Duration = Duration::from_secs(3);
+/// A node crashes after a random number of polls up to this limit, or after [`CRASH_WAIT`] at the latest.
+const POLLS_BEFORE_CRASH_MAX: u64 = 2_000;
+const CRASH_WAIT: Duration = Duration::from_millis(500);
+/// The free space on a full disk: none, enough for a commit or two, part of the reserve, or the entire reserve.
+const FREE_BYTES: [u64; 4] = [0, 20_000, 400_000, 1_000_000];
+/// The maximum clock errors. Two clocks with opposite small errors still differ by less than the bound on skew.
+const SMALL_SKEW_US: u64 = 4_000_000;
+const LARGE_SKEW_US: u64 = 1_200_000_000;
+/// The maximum clock drift.
+const DRIFT_PPM: u64 = 300;
+/// The jitter of links that are slow but reliable.
+const SLOW_JITTER: Duration = Duration::from_millis(400);
+
+/// Injects faults until `until`. Only crashes, clock errors and corruption outlast this call.
+pub(crate) async fn run(world: World, until: Duration) {
+    let until = |class| {
+        if world.params.spared.contains(&class) {
+            Duration::ZERO
+        } else {
+            until
+        }
+    };
+    let (processes, links, disks) = (
+        until(FaultClass::Processes),
+        until(FaultClass::Links),
+        until(FaultClass::Disks),
+    );
+    let (clocks, layouts) = (until(FaultClass::Clocks), until(FaultClass::Layouts));
+    match world.params.profile {
+        FaultProfile::Varied
+        | FaultProfile::Plenty
+        | FaultProfile::Versions
+        | FaultProfile::K2v
+        | FaultProfile::Shards
+        | FaultProfile::Reads
+        | FaultProfile::Dates
+        | FaultProfile::Snapshots => {
+            _ = tokio::join!(
+                crash_repeatedly(&world, processes),
+                disrupt_links(&world, links),
+                disrupt_disks(&world, disks),
+                skew_clocks(&world, clocks),
+                relayout::run(&world, layouts),
+            )
+        }
+        FaultProfile::Decay => {
+            _ = tokio::join!(
+                crash_repeatedly(&world, processes),
+                disrupt_links(&world, links),
+                decay::run(&world, disks),
+            )
+        }
+        FaultProfile::Storm => {
+            _ = tokio::join!(
+                crash_repeatedly(&world, processes),
+                storm::run(&world, links),
+                relayout::run(&world, layouts),
+            )
+        }
+    }
+}
+
+/// Ends all faults, and waits until their direct effects have passed.
+pub(crate) async fn end(world: &World) {
+    /// Longer than any message is delayed, any coordinator lingers, and any bucket deletion is considered in progress.
+    const QUIET_TIME: Duration = Duration::from_secs(15);
+    world.cluster.network().heal();
+    for at in 0..world.cluster.len() {
+        world.cluster.set_clock(at, 0, 0);
+        world.cluster.rows(at).set_full(false);
+        world.cluster.block_disk(at).set_full(false);
+        if !world.cluster.is_up(at) {
+            world.cluster.start(at);
+        }
+    }
+    world.journal.log_fault("all faults end".to_owned());
+    world.sim.sleep(QUIET_TIME).await;
+    if world.params.profile == FaultProfile::Decay {
+        decay::finish(world).await;
+    }
+}
+
+async fn crash_repeatedly(world: &World, until: Duration) {
+    let sim = &world.sim;
+    while sim.now() < until {
+        sim.sleep_up_to(2 * world.params.fault_gap).await;
+        let all: Vec<usize> = (0..world.cluster.len()).collect();
+        let victims = if sim.percent(25) { all } else { vec![*sim.pick(&all)] };
+        crash(world, &victims).await;
+        sim.sleep_up_to(world.params.down).await;
+        for at in victims {
+            world.cluster.start(at);
+            sim.sleep_up_to(Duration::from_millis(50)).await;
+        }
+    }
+}
+
+async fn crash(world: &World, victims: &[usize]) {
+    let sim = &world.sim;
+    world.journal.log_fault(format!("crash of {victims:?}"));
+    world.counters.count(if victims.len() > 1 {
+        "all nodes crashed"
+    } else {
+        "a node crashed"
+    });
+    if sim.percent(60) {
+        for &at in victims {
+            world
+                .cluster
+                .node(at)
+                .crash_after_polls(sim.between(0, POLLS_BEFORE_CRASH_MAX));
+        }
+        sim.sleep(CRASH_WAIT).await;
+    }
+    if relayout::is_moving(world) {
+        world.counters.count("a node crashed during a layout transition");
+    }
+    shards::count_if_moving(world, "shards: a node crashed during a move");
+    victims.iter().for_each(|&at| world.cluster.node(at).crash());
+}
+
+pub(crate) async fn disrupt_links(world: &World, until: Duration) {
+    let sim = &world.sim;
+    while sim.now() < until {
+        sim.sleep_up_to(world.params.fault_gap).await;
+        match sim.below(100) {
+            0..40 => {
+                world.counters.count("links lost, duplicated and delayed messages");
+                world.journal.log_fault("links are unreliable".to_owned());
+                world.cluster.network().set_faults(Faults::many());
+            }
+            40..50 => {
+                world.counters.count("links were slow");
+                world.journal.log_fault("links are slow".to_owned());
+                world.cluster.network().set_faults(Faults {
+                    jitter_max: SLOW_JITTER,
+                    ..Faults::none()
+                });
+            }
+            50..75 => cut_one_way(world),
+            _ => isolate(world),
+        }
+        sim.sleep_up_to(BAD_LINKS_MAX).await;
+        world.cluster.network().heal();
+        world.journal.log_fault("links are restored".to_owned());
+    }
+}
+
+pub(super) fn cut_one_way(world: &World) {
+    let (from, to) = (
+        world.sim.below(world.cluster.len()),
+        world.sim.below(world.cluster.len()),
+    );
+    if from != to {
+        world.counters.count("a link was cut in one direction");
+        world.journal.log_fault(format!("the link from {from} to {to} is cut"));
+        world
+            .cluster
+            .network()
+            .cut(world.cluster.peer(from), world.cluster.peer(to));
+    }
+}
+
+pub(super) fn isolate(world: &World) {
+    cut_off(world, world.sim.below(world.cluster.len()));
+}
+
+pub(crate) fn cut_off(world: &World, alone: usize) {
+    world.counters.count("a node was cut off");
+    shards::count_if_moving(world, "shards: a node was cut off during a move");
+    world.journal.log_fault(format!("node {alone} is cut off"));
+    for other in (0..world.cluster.len()).filter(|other| *other != alone) {
+        let (one, other) = (world.cluster.peer(alone), world.cluster.peer(other));
+        world.cluster.network().cut(one, other);
+        world.cluster.network().cut(other, one);
+    }
+}
+
+async fn disrupt_disks(world: &World, until: Duration) {
+    let sim = &world.sim;
+    while sim.now() < until {
+        sim.sleep_up_to(3 * world.params.fault_gap).await;
+        let at = sim.below(world.cluster.len());
+        match sim.below(100) {
+            0..40 => fill_disk(world, at).await,
+            40..70 => break_disk(world, at).await,
+            70..85 if world.params.rot == Rot::OneNode => rot_log(world, 0).await,
+            _ if world.params.rot == Rot::OneNode => rot(world).await,
+            _ => {}
+        }
+    }
+}
+
+async fn fill_disk(world: &World, at: usize) {
+    let (rows, blocks) = (world.cluster.rows(at), world.cluster.block_disk(at));
+    world.counters.count("a disk was full");
+    world.journal.log_fault(format!("the disk of node {at} is full"));
+    if world.sim.percent(70) {
+        rows.set_free(*world.sim.pick(&FREE_BYTES));
+    }
+    blocks.set_full(true);
+    world.sim.sleep_up_to(BAD_DISK_MAX).await;
+    rows.set_full(false);
+    blocks.set_full(false);
+    world.journal.log_fault(format!("the disk of node {at} has free space"));
+}
+
+/// Makes a disk write fail, which closes the store until the node is restarted.
+async fn break_disk(world: &World, at: usize) {
+    world.counters.count("a disk failed to write");
+    world.journal.log_fault(format!("a write fails at node {at}"));
+    if world.sim.percent(70) {
+        world.cluster.rows(at).fail_soon(world.sim.between(0, u64::MAX));
+    } else {
+        world.cluster.block_disk(at).fail_next_write();
+    }
+    restart(world, at).await;
+}
+
+/// Corrupts commits in the log of the node whose blocks are also corrupted, while layouts change. If the node then
+/// refuses to start, its disk is restored.
+async fn rot_log(world: &World, at: usize) {
+    /// A starting node reads little of its older segments, and would rarely encounter a single flipped bit.
+    const MANY_BITS: u64 = 1_000;
+    let seed = world.sim.between(0, u64::MAX);
+    let bits = if seed.is_multiple_of(2) { 1 } else { MANY_BITS };
+    world.cluster.back_up(at);
+    if (0..bits).all(|bit| world.cluster.rows(at).rot(seed ^ bit)) {
+        world.counters.count("a log was corrupted");
+        world
+            .journal
+            .log_fault(format!("a commit is corrupted in the log of node {at}"));
+        restart(world, at).await;
+    }
+}
+
+async fn restart(world: &World, at: usize) {
+    world.sim.sleep_up_to(BAD_DISK_MAX).await;
+    world.cluster.start(at);
+    world.journal.log_fault(format!("node {at} starts again"));
+}
+
+/// Corrupts a block, always on node 0. Every block is on a majority, so corruption on one disk loses no data.
+async fn rot(world: &World) {
+    let Some(blocks) = world.cluster.blocks(0) else { return };
+    let Ok(names) = blocks.list(None, usize::MAX).await else {
+        return;
+    };
+    let names = names.found;
+    if !names.is_empty() && world.cluster.block_disk(0).rot(*world.sim.pick(&names)) {
+        world.counters.count("a block was corrupted");
+        world.journal.log_fault("a block is corrupted at node 0".to_owned());
+    }
+}
+
+/// The greatest error that the faults of a run can give a clock.
+pub(crate) fn clock_error_max(params: &Params) -> Duration {
+    /// More than a clock drifts during a run.
+    const DRIFT_US: u64 = 50_000;
+    let has_errors = !params.spared.contains(&FaultClass::Clocks)
+        && !matches!(params.profile, FaultProfile::Storm | FaultProfile::Decay);
+    Duration::from_micros(match params.clocks {
+        _ if !has_errors => 0,
+        ClockSkew::Small => SMALL_SKEW_US + DRIFT_US,
+        ClockSkew::Large => LARGE_SKEW_US + DRIFT_US,
+    })
+}
+
+async fn skew_clocks(world: &World, until: Duration) {
+    let sim = &world.sim;
+    let most = match world.params.clocks {
+        ClockSkew::Small => SMALL_SKEW_US,
+        ClockSkew::Large => LARGE_SKEW_US,
+    };
+    while sim.now() < until {
+        sim.sleep_up_to(2 * world.params.fault_gap).await;
+        let at = sim.below(world.cluster.len());
+        let signed = |most: u64| sim.between(0, 2 * most).cast_signed() - most.cast_signed();
+        let (off_us, drift) = (signed(most), signed(DRIFT_PPM));
+        world.counters.count("a clock jumped");
+        world
+            .journal
+            .log_fault(format!("the clock of node {at} is off by {} ms", off_us / 1000));
+        world.cluster.set_clock(at, off_us, drift);
+    }
+}

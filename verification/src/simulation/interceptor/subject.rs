@@ -1,0 +1,211 @@
+//! Selects the messages that concern a scenario, and translates requests and replies into the model's terms.
+
+use std::collections::BTreeMap;
+
+use trellis_model::operations::value::Key;
+use trellis_model::worlds::rows::{ReplySummary, RequestKind, RequestSummary, RowContent};
+use trellis_node::cluster::{decode, elector_reply, elector_request};
+use trellis_node::link::Message;
+use trellis_s3api::bucket::BucketInfo;
+use trellis_spec::digest::comparison::DigestScope;
+use trellis_spec::digest::leaves::Digest;
+use trellis_spec::layout::{Layout, Partition, Refusal, View, pulled_rows};
+use trellis_spec::peer::{Call, CallReply, Envelope};
+use trellis_spec::row::{Address, BlockName, BlockReference, BucketId, Placement, RowKey, gate_and_fence_keys};
+use trellis_spec::stamp::Stamp;
+
+/// The number of shards in a bucket's index.
+const SHARDS: u16 = 1;
+/// The model's key for the layout that is being elected.
+const NEXT_LAYOUT: Key = Key(0);
+
+/// The state whose messages the interceptor holds.
+pub(crate) enum Subject {
+    /// Objects and their bucket.
+    Rows(Rows),
+    /// The election of the next layout.
+    NextLayout,
+}
+
+/// Some objects, their bucket's row and gate, and pulls of their partition.
+pub(crate) struct Rows {
+    pub(crate) by_key: BTreeMap<RowKey, Key>,
+    objects: u8,
+    all_objects: RowKey,
+    pub(crate) partition: Partition,
+    /// The block that all objects share, and its partition, if the scenario concerns a block.
+    pub(crate) block: Option<(BlockName, Partition)>,
+}
+
+impl Subject {
+    /// Summarises a request and returns its view, if the request concerns the subject.
+    pub(crate) fn request(&self, message: &Message) -> Option<(RequestSummary, View)> {
+        match self {
+            Subject::Rows(rows) => rows.request(message),
+            Subject::NextLayout => {
+                let deed = RequestKind::of(&elector_request(message)?);
+                let row = Some(NEXT_LAYOUT);
+                Some((RequestSummary { row, deed }, View::default()))
+            }
+        }
+    }
+
+    /// The response to a request that the model's syncs do not send. If it were delivered, the replica would adopt its view
+    /// earlier than in the model.
+    pub(crate) fn intercept(&self, message: &Message) -> Option<CallReply> {
+        let Subject::Rows(rows) = self else { return None };
+        let of_block = rows.block.map(|(_, partition)| partition);
+        let request = decode::<Envelope>(&message.head).ok()?;
+        if request.partition != rows.partition && Some(request.partition) != of_block {
+            return None;
+        }
+        // The model's new owners open with their first page of rows, which also has the gate and the floor.
+        if matches!(&request.call, Call::Pull { from: Some(from), .. } if *from == gate_and_fence_keys().start) {
+            return Some(CallReply::Pulled(pulled_rows([], Stamp::ZERO, 0)));
+        }
+        // Without digests, a sync pulls everything.
+        let digest = (request.call == Call::Digest(DigestScope::Everything)).then_some(CallReply::Failed);
+        // This request replaces the sync of K2V items with a peer that has none.
+        digest.or_else(|| (request.call == Call::Leaves(Digest::default())).then_some(CallReply::Leaves(None)))
+    }
+
+    /// Summarises a reply. Returns `None` if the replica does not know the layout yet, so that the request will be
+    /// repeated.
+    pub(crate) fn reply(&self, request: RequestSummary, response: &Message) -> Option<ReplySummary> {
+        match self {
+            Subject::Rows(rows) => rows.reply(request, response),
+            Subject::NextLayout => elector_reply(response).map(|reply| ReplySummary::of(&reply)),
+        }
+    }
+}
+
+impl Rows {
+    /// The rows of these objects and of their bucket.
+    pub(crate) fn of(bucket: &BucketInfo, keys: &[String], layout: &Layout) -> Self {
+        let id = BucketId(bucket.id.0);
+        let objects = keys.iter().map(|key| Address::object(id, SHARDS, key.as_bytes()).key);
+        let rows = objects.chain([Address::gate(id, 0).key, Address::bucket(id).key]);
+        Rows {
+            by_key: rows.zip((0..).map(Key)).collect(),
+            objects: u8::try_from(keys.len()).unwrap_or(u8::MAX),
+            all_objects: id.objects_from(b""),
+            partition: Placement::Index(id, 0).partition(layout),
+            block: None,
+        }
+    }
+
+    fn request(&self, message: &Message) -> Option<(RequestSummary, View)> {
+        let Envelope {
+            call, partition, view, ..
+        } = decode::<Envelope>(&message.head).ok()?;
+        self.about(call, partition).map(|request| (request, view))
+    }
+
+    fn about(&self, call: Call, partition: Partition) -> Option<RequestSummary> {
+        match call {
+            Call::Row { key, request, .. } => {
+                let row = *self.by_key.get(&key)?;
+                let request = RequestSummary {
+                    row: Some(row),
+                    deed: RequestKind::of(&request),
+                };
+                // A node reads the bucket before it claims it or decides its deletion, whereas the model already knows
+                // it.
+                let is_lookup = row.0 >= self.objects
+                    && matches!(
+                        request.deed,
+                        RequestKind::Read | RequestKind::WriteBack | RequestKind::Settle
+                    );
+                (!is_lookup).then_some(request)
+            }
+            Call::Scan { from, .. } | Call::Summarize { from, .. } if from.starts_with(&self.all_objects) => {
+                Some(RequestSummary {
+                    row: None,
+                    deed: RequestKind::Scan,
+                })
+            }
+            Call::Pull { .. } if partition == self.partition => Some(RequestSummary {
+                row: None,
+                deed: RequestKind::Pull,
+            }),
+            Call::StoreBlock(reference) => self.about_block(reference.block, RequestKind::Keep),
+            Call::ReferBlock(reference) => self.about_block(reference.block, RequestKind::Refer),
+            Call::FetchBlock(block) | Call::FetchWithin { block, .. } => self.about_block(block, RequestKind::Fetch),
+            Call::PullReferences { .. } => {
+                let (block, _) = self.block.filter(|(_, of_block)| *of_block == partition)?;
+                self.about_block(block, RequestKind::Pull)
+            }
+            Call::Scan { .. } | Call::Summarize { .. } | Call::Skip { .. } | Call::Pull { .. } => None,
+            Call::Key { .. } | Call::ListCurrent(_) | Call::ListVersions { .. } => None,
+            Call::Search(_) | Call::ListCurrentHeads(_) => None,
+            Call::Digest(_) | Call::Leaves(_) | Call::Report(_) | Call::Forget(_) | Call::Items => None,
+            Call::Shard(_) | Call::Move(_) | Call::Local(_) => None,
+        }
+    }
+
+    fn about_block(&self, block: BlockName, deed: RequestKind) -> Option<RequestSummary> {
+        let is_match = self.block.is_some_and(|(name, _)| name == block);
+        is_match.then_some(RequestSummary { row: None, deed })
+    }
+
+    fn reply(&self, request: RequestSummary, response: &Message) -> Option<ReplySummary> {
+        let decoded = decode::<CallReply>(&response.head).ok()?;
+        let is_object = request.row.is_some_and(|row| row.0 < self.objects);
+        Some(match decoded {
+            CallReply::Refused(Refusal::NeedLayout(_)) => return None,
+            CallReply::Row { reply, .. } if is_object => ReplySummary::of(&reply),
+            CallReply::Row { reply, .. } => without_content(ReplySummary::of(&reply)),
+            CallReply::Scanned(_) | CallReply::Summaries(_) | CallReply::Deleted(_) | CallReply::Pulled(_) => {
+                ReplySummary::Rows
+            }
+            CallReply::Digest { .. } | CallReply::Leaves(_) | CallReply::References { .. } => ReplySummary::Rows,
+            CallReply::Key { .. } | CallReply::Current(_) | CallReply::Versions { .. } => ReplySummary::Rows,
+            CallReply::Searched(_) | CallReply::CurrentHeads(_) => ReplySummary::Rows,
+            CallReply::Stored => ReplySummary::Kept,
+            CallReply::NeedData => ReplySummary::NeedData,
+            CallReply::Block | CallReply::NoBlock => ReplySummary::Rows,
+            CallReply::Reported(_) | CallReply::Forgotten(_) | CallReply::Items { .. } => ReplySummary::Rows,
+            CallReply::Move(_) | CallReply::Local(_) => ReplySummary::Rows,
+            CallReply::Refused(_) | CallReply::Resharded { .. } | CallReply::Full | CallReply::Failed => {
+                ReplySummary::Refused
+            }
+        })
+    }
+}
+
+/// Removes the content from a reply. A bucket's rows are not compared, because the model's bucket exists without having
+/// been created.
+pub(crate) fn without_content(reply: ReplySummary) -> ReplySummary {
+    match reply {
+        ReplySummary::Row(_) => ReplySummary::Row(RowContent::Nothing),
+        ReplySummary::Promise(_) => ReplySummary::Promise(RowContent::Nothing),
+        ReplySummary::Accept
+        | ReplySummary::Nack
+        | ReplySummary::Gated
+        | ReplySummary::TooFarAhead
+        | ReplySummary::Rows
+        | ReplySummary::Refused => reply,
+        ReplySummary::Kept | ReplySummary::NeedData => reply,
+    }
+}
+
+/// The block reference that a request carries, if any.
+pub(crate) fn reference(message: &Message) -> Option<BlockReference> {
+    let envelope = decode::<Envelope>(&message.head).ok()?;
+    match envelope.call {
+        Call::StoreBlock(reference) | Call::ReferBlock(reference) => Some(reference),
+        Call::Row { .. } | Call::Scan { .. } | Call::Summarize { .. } | Call::Skip { .. } => None,
+        Call::Key { .. } | Call::ListCurrent(_) | Call::ListVersions { .. } => None,
+        Call::Search(_) | Call::ListCurrentHeads(_) => None,
+        Call::FetchBlock(_) | Call::Pull { .. } | Call::Items => None,
+        Call::Digest(_) | Call::Leaves(_) | Call::PullReferences { .. } => None,
+        Call::Report(_) | Call::Forget(_) | Call::FetchWithin { .. } => None,
+        Call::Shard(_) | Call::Move(_) | Call::Local(_) => None,
+    }
+}
+
+/// Describes a request.
+pub(crate) fn show(request: RequestSummary) -> String {
+    let row = request.row.map_or_else(String::new, |row| format!(" of row {}", row.0));
+    format!("{:?}{row}", request.deed).to_lowercase()
+}

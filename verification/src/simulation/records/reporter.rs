@@ -1,0 +1,63 @@
+//! Describes the violations of a run, each with the operations that show it and the faults that preceded it.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::journal::{FailedCheck, InjectedFault};
+use crate::history::report::{FindingReport, KeyReport};
+use crate::history::{Operation, Verdict};
+
+/// The number of anomalies that are described in full. One defect usually causes many.
+const ANOMALIES_SHOWN_MAX: usize = 3;
+/// The number of preceding faults that are shown with a violation.
+const FAULTS_SHOWN_MAX: usize = 12;
+
+/// Formats violations with their context.
+pub(crate) struct Reporter<'a> {
+    pub(crate) history: &'a [Operation],
+    pub(crate) faults: &'a [InjectedFault],
+}
+
+impl Reporter<'_> {
+    /// Describes the failed checks. The operations on a key are shown only with its first failure.
+    pub(crate) fn failures(&self, failures: &[FailedCheck]) -> Vec<String> {
+        let mut shown_keys = BTreeSet::new();
+        let describe = |failure: &FailedCheck| match &failure.key {
+            Some(key) if shown_keys.insert(key.clone()) => {
+                let until = u64::try_from(failure.at.as_nanos()).unwrap_or(u64::MAX);
+                let (history, before) = (self.history, self.faults_until(failure.at));
+                format!("{failure}\n{}{before}", KeyReport { key, until, history })
+            }
+            Some(_) | None => failure.to_string(),
+        };
+        failures.iter().map(describe).collect()
+    }
+
+    /// Describes the anomalies that the history checkers found.
+    pub(crate) fn anomalies(&self, verdict: &Verdict) -> Vec<String> {
+        let describe = |finding| {
+            let history = self.history;
+            let shown = FindingReport { finding, history };
+            let last = shown
+                .operations()
+                .last()
+                .map_or(0, |last| last.answer.unwrap_or(last.call));
+            format!("{shown}{}", self.faults_until(Duration::from_nanos(last)))
+        };
+        let findings = &verdict.findings;
+        let mut anomalies: Vec<String> = findings.iter().take(ANOMALIES_SHOWN_MAX).map(describe).collect();
+        if findings.len() > ANOMALIES_SHOWN_MAX {
+            let more = findings.len() - ANOMALIES_SHOWN_MAX;
+            anomalies.push(format!("... and {more} more anomalies"));
+        }
+        anomalies
+    }
+
+    /// Lists the last faults up to `until`.
+    pub(crate) fn faults_until(&self, until: Duration) -> String {
+        let before: Vec<&InjectedFault> = self.faults.iter().filter(|fault| fault.at <= until).collect();
+        let latest = &before[before.len().saturating_sub(FAULTS_SHOWN_MAX)..];
+        let lines: String = latest.iter().map(|fault| format!("\n{fault}")).collect();
+        format!("preceding faults:{lines}")
+    }
+}

@@ -1,0 +1,105 @@
+//! Counts the messages between nodes, so that a run can report which protocol paths it covered.
+
+use trellis_node::cluster::{ReplicaService, decode, encode};
+use trellis_node::env::Boxed;
+use trellis_node::link::{Message, PeerId, Service};
+use trellis_spec::gate::Gate;
+use trellis_spec::layout::Refusal;
+use trellis_spec::peer::{Call, CallReply, Envelope};
+use trellis_spec::register::{Purpose, Reply, Request};
+use trellis_spec::row::Row;
+
+use super::counters::Counters;
+use crate::simulation::sabotage::MessageSabotage;
+
+/// Wraps a node's service to count its requests and replies, and to apply any message sabotage.
+pub(crate) struct CountingService {
+    pub(crate) service: ReplicaService,
+    pub(crate) counters: Counters,
+    pub(crate) sabotage: MessageSabotage,
+}
+
+impl Service for CountingService {
+    fn serve(&self, from: PeerId, message: Message) -> Boxed<'static, Message> {
+        if self.sabotage.drops(&message) {
+            return Box::pin(std::future::pending());
+        }
+        let call =
+            decode::<Envelope>(&message.head).and_then(|envelope| match matches!(envelope.call, Call::Shard(_)) {
+                true => decode::<Call>(&message.body),
+                false => Ok(envelope.call),
+            });
+        let (counters, sabotage) = (self.counters.clone(), self.sabotage.clone());
+        let serving = self.service.serve(from, message);
+        Box::pin(async move {
+            let mut response = serving.await;
+            if let (Ok(call), Ok(reply)) = (call, decode::<CallReply>(&response.head)) {
+                counters.count("requests between nodes");
+                if let Some(event) = event(&call, &reply) {
+                    counters.count(event);
+                }
+                if let CallReply::Row { gate: Gate::Closed, .. } = reply {
+                    counters.count("a request found a closed gate");
+                }
+                if let Some(falsified) = sabotage.falsify(&call, &reply) {
+                    response.head = encode(&falsified);
+                }
+            }
+            response
+        })
+    }
+}
+
+/// The coverage event for a request and its reply, if there is one.
+fn event(call: &Call, reply: &CallReply) -> Option<&'static str> {
+    match (call, reply) {
+        (_, CallReply::Full) => Some("a replica's disk was full"),
+        (_, CallReply::Failed) => Some("a replica could not serve"),
+        (Call::Row { request, .. }, CallReply::Row { reply, .. }) => row_event(request, reply),
+        (Call::ReferBlock(_), CallReply::Stored) => Some("a copy referred to a block"),
+        (Call::ReferBlock(_), CallReply::NeedData) => Some("a copy found a replica without the block"),
+        (Call::FetchBlock(_) | Call::FetchWithin { .. }, CallReply::NoBlock) => {
+            Some("a reader found a replica without the block")
+        }
+        (_, CallReply::Refused(Refusal::Stale(_))) => Some("a view was older than a replica's"),
+        (_, CallReply::Refused(Refusal::NeedLayout(_))) => Some("a replica did not know a request's layout"),
+        (_, CallReply::Refused(Refusal::NotOwner(_))) => Some("a replica did not own a partition"),
+        (_, CallReply::Refused(Refusal::Entering)) => Some("a replica did not know its purge watermark yet"),
+        (_, CallReply::Resharded { .. }) => Some("a shard map was older than a replica's fence"),
+        (Call::Row { .. } | Call::Scan { .. } | Call::Summarize { .. } | Call::Skip { .. }, _) => None,
+        (Call::Key { .. } | Call::ListCurrent(_) | Call::ListVersions { .. }, _) => None,
+        (Call::Search(_) | Call::ListCurrentHeads(_), _) => None,
+        (Call::StoreBlock(_) | Call::ReferBlock(_), _) => None,
+        (Call::Forget(_), CallReply::Forgotten(0)) => Some("a purge request removed nothing"),
+        (Call::FetchBlock(_) | Call::FetchWithin { .. } | Call::Pull { .. } | Call::PullReferences { .. }, _) => None,
+        (Call::Digest(_) | Call::Leaves(_) | Call::Items, _) => None,
+        (Call::Report(_) | Call::Forget(_) | Call::Shard(_) | Call::Move(_) | Call::Local(_), _) => None,
+    }
+}
+
+fn row_event(call: &Request<Row>, reply: &Reply<Row>) -> Option<&'static str> {
+    match (call, reply) {
+        (_, Reply::Gated) => Some("a closed gate rejected an object"),
+        (_, Reply::TooFarAhead) => Some("a stamp was too far ahead"),
+        (Request::Write(_), Reply::Nack { .. }) => Some("an unconditional write found a newer stamp"),
+        (Request::WriteBack(_), Reply::Accept) => Some("a read wrote back"),
+        (Request::WriteBack(_), Reply::Nack { .. }) => Some("a write-back was rejected"),
+        (
+            Request::Prepare {
+                purpose: Purpose::Settle,
+                ..
+            },
+            Reply::Promise { .. },
+        ) => Some("a row was settled"),
+        (
+            Request::Prepare {
+                purpose: Purpose::Propose,
+                ..
+            },
+            Reply::Nack { .. },
+        ) => Some("a ballot was too low"),
+        (Request::Accept(_), Reply::Nack { .. }) => Some("a proposal was rejected"),
+        (Request::Read(_) | Request::Write(_) | Request::WriteBack(_) | Request::Prepare { .. }, _)
+        | (Request::Accept(_), _) => None,
+    }
+}

@@ -1,0 +1,105 @@
+//! Block garbage collection in a scenario: inquiries into whether versions are dead, and the resulting deletions.
+//!
+//! The inquiry runs on a dedicated node, and its proof is handed to the node that must drop a reference. In production,
+//! each node runs its own inquiries. To delete the data, a node runs a collection round with its clock set far ahead.
+//! Each node applies its usual guards.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use trellis_node::cluster::Collector;
+use trellis_spec::block::{Dead, Finding};
+use trellis_spec::row::{BlockReference, VersionId};
+
+use super::purger::CLOCK_ADVANCE;
+use crate::history::Outcome;
+use crate::simulation::World;
+use crate::simulation::clients::session::unknown;
+use crate::simulation::cluster::SimulatedCluster;
+use crate::simulation::interceptor::name;
+
+/// Drives the steps of garbage collection.
+pub(super) struct BlockGc {
+    world: World,
+    proofs: Proofs,
+}
+
+/// The proofs of the versions that were found to be dead.
+type Proofs = Arc<Mutex<BTreeMap<VersionId, Dead>>>;
+
+/// A pending check of whether a version is dead.
+pub(super) struct Inquiry {
+    reference: BlockReference,
+    /// The ETag of the version.
+    value: String,
+    proofs: Proofs,
+}
+
+impl BlockGc {
+    pub(crate) fn new(world: &World) -> Self {
+        BlockGc {
+            world: world.clone(),
+            proofs: Proofs::default(),
+        }
+    }
+
+    /// Prepares an inquiry into the version that has this reference and ETag.
+    pub(crate) fn inquiry(&self, reference: BlockReference, value: &str) -> Inquiry {
+        Inquiry {
+            reference,
+            value: value.to_owned(),
+            proofs: self.proofs.clone(),
+        }
+    }
+
+    /// Gives a node the proof that a version is dead, and checks that it drops its reference.
+    pub(super) async fn drop_reference(&self, at: usize, version: VersionId) -> Result<(), String> {
+        let dead = proved(&self.proofs).get(&version).cloned();
+        let dead = dead.ok_or("there is no proof that the version is dead")?;
+        let (node, coordinator) = self.world.cluster.coordinator(at).ok_or("its node is down")?;
+        let dropped = node.run(async move { Collector::new(coordinator).take_over(dead).await });
+        match dropped.await {
+            Ok(1) => Ok(()),
+            Ok(_) | Err(_) => Err(format!("{} keeps its reference", name(at))),
+        }
+    }
+
+    /// Runs a collection round on a node with its clock far ahead, and checks that it deletes the data.
+    pub(crate) async fn delete(&self, at: usize) -> Result<(), String> {
+        let (node, coordinator) = self.world.cluster.coordinator(at).ok_or("its node is down")?;
+        let later_us = i64::try_from(CLOCK_ADVANCE.as_micros()).unwrap_or(i64::MAX);
+        self.world.cluster.set_clock(at, later_us, 0);
+        let collected = node.run(async move { Collector::new(coordinator).round().await });
+        let collected = collected.await;
+        self.world.cluster.set_clock(at, 0, 0);
+        match collected.is_ok_and(|collected| collected.blocks == 1) {
+            true => Ok(()),
+            false => Err(format!("{} keeps the data", name(at))),
+        }
+    }
+}
+
+impl Inquiry {
+    /// Runs the inquiry at a node. A dead version is reported as not found.
+    pub(crate) async fn send(self, cluster: &SimulatedCluster, at: usize) -> Outcome {
+        let Some((node, coordinator)) = cluster.coordinator(at) else {
+            return unknown("the collector's node is down");
+        };
+        let BlockReference {
+            owner, version, until, ..
+        } = self.reference;
+        let found = node.run(async move { coordinator.inquire(&owner, version, until).await });
+        match found.await {
+            Ok(Finding::Dead(dead)) => {
+                proved(&self.proofs).insert(version, dead);
+                Outcome::NotFound
+            }
+            Ok(Finding::Alive(_)) => Outcome::Found { value: self.value },
+            Ok(Finding::Unreached) | Err(_) => unknown("the inquiry has no result"),
+        }
+    }
+}
+
+fn proved(proofs: &Proofs) -> MutexGuard<'_, BTreeMap<VersionId, Dead>> {
+    proofs.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,109 @@
+//! Purges tombstones when a step of the scenario requires it.
+//!
+//! The harness replaces the tombstone collector, which would query all replicas at once and then order all of them to
+//! purge. Each node applies its usual guards.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use trellis_model::operations::value::Key;
+use trellis_spec::flaw::Sound;
+use trellis_spec::layout::{Knowledge, LayoutMark, Partition, View};
+use trellis_spec::peer::{Call, CallReply, Envelope};
+use trellis_spec::row::RowKey;
+use trellis_spec::stamp::Stamp;
+use trellis_spec::tombstone::Reports;
+
+use crate::simulation::World;
+use crate::simulation::interceptor::name;
+use crate::simulation::interceptor::subject::Rows;
+
+/// How far a node's clock is set ahead, so that a tombstone is old enough to purge.
+pub(super) const CLOCK_ADVANCE: Duration = Duration::from_secs(3 * 24 * 3600);
+
+/// Drives the steps of a purge.
+pub(super) struct Purger {
+    world: World,
+    partition: Partition,
+    rows: BTreeMap<Key, RowKey>,
+    /// The replicas' reports for each view and row.
+    reports: BTreeMap<(View, Key), Reports>,
+}
+
+impl Purger {
+    /// Creates a purger for these rows.
+    pub(crate) fn of(world: &World, rows: &Rows) -> Self {
+        Purger {
+            world: world.clone(),
+            partition: rows.partition,
+            rows: rows.by_key.iter().map(|(key, row)| (*row, key.clone())).collect(),
+            reports: BTreeMap::new(),
+        }
+    }
+
+    /// Collects a node's report of the ballot that it holds for a row.
+    pub(crate) async fn report(&mut self, at: usize, row: Key) -> Result<(), String> {
+        let held = self.held(at, row).await?;
+        let (knowledge, node) = (self.knowledge(at)?, self.world.cluster.id(at));
+        let view = knowledge.view(self.partition);
+        let none = || Reports::new(knowledge.replica_sets::<Sound>(self.partition, view));
+        self.reports.entry((view, row)).or_insert_with(none).insert(node, held);
+        Ok(())
+    }
+
+    /// Makes a node purge a row's tombstone, if all replicas have reported under the node's view that they hold it.
+    pub(crate) async fn purge(&mut self, at: usize, row: Key) -> Result<(), String> {
+        let tombstone = self.held(at, row).await?;
+        let view = self.knowledge(at)?.view(self.partition);
+        let reports = self.reports.get(&(view, row));
+        if !reports.is_some_and(|reports| reports.allow::<Sound>(tombstone)) {
+            return Err(format!(
+                "not all replicas hold the tombstone that {} must purge",
+                name(at)
+            ));
+        }
+        let order = Call::Forget(vec![(self.key(row)?, tombstone)]);
+        let later_us = i64::try_from(CLOCK_ADVANCE.as_micros()).unwrap_or(i64::MAX);
+        self.world.cluster.set_clock(at, later_us, 0);
+        let reply = self.send(at, order).await;
+        self.world.cluster.set_clock(at, 0, 0);
+        match reply? == CallReply::Forgotten(1) {
+            true => Ok(()),
+            false => Err(format!("{} keeps row {}", name(at), row.0)),
+        }
+    }
+
+    /// The ballot that a node reports for a row.
+    async fn held(&self, at: usize, row: Key) -> Result<Stamp, String> {
+        let reply = self.send(at, Call::Report(vec![self.key(row)?])).await?;
+        let CallReply::Reported(held) = reply else {
+            return Err(format!("{} does not report on row {}", name(at), row.0));
+        };
+        held.first().copied().ok_or_else(|| "the report is empty".to_owned())
+    }
+
+    async fn send(&self, at: usize, call: Call) -> Result<CallReply, String> {
+        let knowledge = self.knowledge(at)?;
+        let newest = knowledge.newest().map(|newest| LayoutMark::of(&newest.hash()));
+        let envelope = Envelope {
+            partition: self.partition,
+            view: knowledge.view(self.partition),
+            newest: newest.unwrap_or_default(),
+            call,
+        };
+        let reply = self.world.cluster.call_replica(at, &envelope).await;
+        reply.ok_or_else(|| format!("{} is down", name(at)))
+    }
+
+    fn knowledge(&self, at: usize) -> Result<Knowledge, String> {
+        let layouts = self.world.cluster.layouts(at);
+        layouts
+            .map(|layouts| layouts.knowledge())
+            .ok_or_else(|| format!("{} is down", name(at)))
+    }
+
+    fn key(&self, row: Key) -> Result<RowKey, String> {
+        let key = self.rows.get(&row).cloned();
+        key.ok_or_else(|| format!("there is no row {}", row.0))
+    }
+}

@@ -1,0 +1,119 @@
+//! One position in a simulated cluster: its current machine, and the process that runs on it.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use trellis_node::cluster::{Limits, PeerLogs};
+use trellis_node::link::Service;
+use trellis_node::storage::{MemoryBlockDisk, MemoryBlocks, MemoryDisk, Rows};
+use trellis_node::store::assembly::AssembledNode;
+use trellis_node::testing::simulation::SimulatedNode;
+use trellis_spec::layout::Member;
+
+use super::backup::Backup;
+
+/// A node, and the state that survives its restarts.
+pub(super) struct Slot {
+    pub(super) limits: Limits,
+    machine: Mutex<Machine>,
+    process: Mutex<Process>,
+    backup: Mutex<Option<Backup>>,
+}
+
+/// The identity and the disks of a node.
+#[derive(Clone)]
+pub(super) struct Machine {
+    pub(super) member: Member,
+    pub(super) rows: MemoryDisk,
+    pub(super) blocks: MemoryBlockDisk,
+    pub(super) peer_logs: Arc<Mutex<PeerLogs>>,
+}
+
+#[derive(Clone)]
+pub(super) struct Process {
+    pub(super) node: SimulatedNode,
+    pub(super) assembled: Option<AssembledNode>,
+    /// The service that handles requests from peers.
+    pub(super) service: Option<Arc<dyn Service>>,
+    pub(super) table: Option<Arc<dyn Rows>>,
+    /// The block store, from which fault injectors pick blocks to corrupt.
+    pub(super) blocks: Option<Arc<MemoryBlocks>>,
+}
+
+impl Slot {
+    pub(super) fn new(member: Member, node: SimulatedNode, limits: Limits) -> Self {
+        let process = Process {
+            node,
+            assembled: None,
+            service: None,
+            table: None,
+            blocks: None,
+        };
+        Slot {
+            limits,
+            machine: Mutex::new(Machine::new(member)),
+            process: Mutex::new(process),
+            backup: Mutex::new(None),
+        }
+    }
+
+    pub(super) fn machine(&self) -> Machine {
+        self.machine.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Installs a machine with a new identity and empty disks.
+    pub(super) fn replace_machine(&self) {
+        let mut machine = self.machine.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut member = machine.member.clone();
+        member.key[0] = member.key[0].wrapping_add(1);
+        member.id = Member::derive_id(&member.key, &member.disk);
+        *machine = Machine::new(member);
+    }
+
+    /// Installs another machine, or an earlier state of this one.
+    pub(super) fn install(&self, machine: Machine) {
+        *self.machine.lock().unwrap_or_else(PoisonError::into_inner) = machine;
+    }
+
+    /// The latest backup of the row store, if any.
+    pub(super) fn backup(&self) -> MutexGuard<'_, Option<Backup>> {
+        self.backup.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn node_restarted(&self) -> SimulatedNode {
+        let node = self.process().node.clone();
+        node.restart()
+    }
+
+    pub(super) fn process(&self) -> MutexGuard<'_, Process> {
+        self.process.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Process {
+    /// The node, unless it is down.
+    pub(super) fn running(&self) -> Option<&AssembledNode> {
+        self.assembled.as_ref().filter(|_| self.node.is_up())
+    }
+}
+
+impl Machine {
+    /// An independent copy of everything that is durable now.
+    pub(super) fn snapshot(&self) -> Self {
+        let peer_logs = self.peer_logs.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        Machine {
+            member: self.member.clone(),
+            rows: self.rows.copy(),
+            blocks: self.blocks.copy(),
+            peer_logs: Arc::new(Mutex::new(peer_logs)),
+        }
+    }
+
+    fn new(member: Member) -> Self {
+        Machine {
+            member,
+            rows: MemoryDisk::new(),
+            blocks: MemoryBlockDisk::new(),
+            peer_logs: Arc::default(),
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! The requests that the clients of a scenario send.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use bytes::Bytes;
+use trellis_model::operations::script::Kind;
+use trellis_model::operations::value::{Condition as Guard, OpIndex};
+use trellis_model::worlds::blocks::Program;
+
+use super::Replay;
+use crate::history::Condition;
+use crate::s3client::{PART_MIN_BYTES, Session, tag_of};
+
+/// The prefix of all object keys in the scenario.
+pub(super) const PREFIX: &str = "object-";
+/// The key of the object that is copied.
+pub(super) const SOURCE: &str = "source";
+/// The size of the first block, which the objects of a block scenario share.
+const BLOCK_BYTES: usize = 1 << 20;
+
+/// The proposals that were reported as elected, each with its layout version and operation.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Candidates(Arc<Mutex<Vec<(u64, OpIndex)>>>);
+
+impl Candidates {
+    fn elected(&self, version: u64, op: OpIndex) {
+        let mut elected = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        elected.push((version, op));
+    }
+
+    /// Describes two proposals that were elected under the same version, if there are any.
+    pub(super) fn contradiction(&self) -> Option<String> {
+        let mut elected = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        elected.sort_unstable();
+        let same = elected.windows(2).find(|pair| pair[0].0 == pair[1].0)?;
+        Some(format!(
+            "#{} and #{} were both elected as layout {}",
+            same[0].1.0, same[1].1.0, same[0].0
+        ))
+    }
+}
+
+impl Replay<'_> {
+    /// Sends the request of an operation, unless it has already been sent.
+    pub(super) fn start(&mut self, op: OpIndex) {
+        let Some(session) = self.sessions.get_mut(usize::from(op.0)).and_then(Option::take) else {
+            return;
+        };
+        let op_spec = self.plan.deeds[usize::from(op.0)];
+        let key = format!("{PREFIX}{:02}", op_spec.key.0);
+        self.last_start = crate::clock::Clock::start();
+        match &self.plan.block {
+            // The operation after the clients' is the collector. It needs no request, because each node runs its own.
+            Some(scenario) => {
+                if let Some(program) = scenario.programs.get(usize::from(op.0)) {
+                    self.clients.spawn(run(session, *program, op, key));
+                }
+            }
+            None if op_spec.kind == Kind::Elect => {
+                let (operator, candidates) = (self.operator.clone(), self.candidates.clone());
+                let coordinator = u16::try_from(self.coordinator_of(op.0.into()) + 1).unwrap_or(u16::MAX);
+                self.clients.spawn(async move {
+                    if let Some(version) = operator.propose_tag(coordinator, &format!("put-up-by-{}", op.0)).await {
+                        candidates.elected(version, op);
+                    }
+                });
+            }
+            None => _ = self.clients.spawn(send(session, op_spec.kind, op, key)),
+        }
+    }
+}
+
+/// Sends the request of a row operation. The session records its outcome.
+async fn send(mut session: Session, kind: Kind, op: OpIndex, key: String) {
+    match kind {
+        Kind::Write => drop(session.put(&key, body(op), Condition::Always).await),
+        Kind::Put(guard) => drop(session.put(&key, body(op), condition(guard)).await),
+        Kind::Delete => drop(session.delete(&key, Condition::Always).await),
+        Kind::Remove(guard) => drop(session.delete(&key, condition(guard)).await),
+        Kind::Read | Kind::Head => drop(session.get(&key, Condition::Always).await),
+        Kind::List => drop(session.list(PREFIX).await),
+        Kind::DropBucket => _ = session.delete_bucket(PREFIX).await,
+        // These operations have no S3 request.
+        Kind::Again(_) | Kind::Elect => {}
+    }
+}
+
+/// Sends the request of an operation in a block scenario.
+async fn run(mut session: Session, program: Program, op: OpIndex, key: String) {
+    match program {
+        Program::Put => drop(session.put(&key, with_block(BLOCK_BYTES, op), Condition::Always).await),
+        Program::Copy => drop(session.copy(SOURCE, &key, tag_of(&body_of_source())).await),
+        Program::Delete => drop(session.delete(&key, Condition::Always).await),
+        Program::Upload => {
+            let parts = [vec![7; PART_MIN_BYTES].into(), body(op)];
+            drop(session.upload(&key, parts, Condition::Always).await);
+        }
+        Program::DropBucket => _ = session.delete_bucket(PREFIX).await,
+        // These operations have no client request in a replay.
+        Program::Abort | Program::Resume | Program::Finish | Program::Change => {}
+    }
+}
+
+/// The body of the object that is copied. It starts with the shared block.
+pub(super) fn body_of_source() -> Bytes {
+    [&vec![7; BLOCK_BYTES][..], b"the source"].concat().into()
+}
+
+fn with_block(bytes: usize, op: OpIndex) -> Bytes {
+    [&vec![7; bytes][..], &body(op)].concat().into()
+}
+
+fn body(op: OpIndex) -> Bytes {
+    format!("what #{} writes\n", op.0).into()
+}
+
+fn condition(guard: Guard) -> Condition {
+    match guard {
+        Guard::Absent => Condition::Absent,
+        Guard::Present => Condition::Present,
+        Guard::WrittenBy(op) => Condition::Is(tag_of(&body(op))),
+    }
+}

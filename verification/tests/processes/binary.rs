@@ -1,0 +1,32 @@
+//! The `trellis` binary for tests: the one in the environment variable `TRELLIS`, or else a build of this workspace.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::OnceLock;
+
+pub(crate) fn trellis() -> PathBuf {
+    static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
+    let named = std::env::var_os("TRELLIS").map(PathBuf::from);
+    named.unwrap_or_else(|| PROGRAM.get_or_init(build).clone())
+}
+
+fn build() -> PathBuf {
+    // Building any test of the package builds its binary. This command reuses the output of `cargo test --workspace`;
+    // naming other targets would rebuild their libraries with other features.
+    let build = ["test", "--offline", "--workspace", "--no-run", "--test", "command_line"];
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let mut cargo = Command::new(env!("CARGO"));
+    cargo.args(build).current_dir(root);
+    if !cfg!(debug_assertions) {
+        cargo.arg("--release");
+    }
+    // The variables that cargo set for this test would rerun the build scripts of dependencies, and rebuild their
+    // dependents.
+    let variables = std::env::vars().map(|(name, _)| name);
+    for name in variables.filter(|name| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")) {
+        cargo.env_remove(name);
+    }
+    assert!(cargo.status().unwrap().success());
+    let tests = std::env::current_exe().unwrap();
+    tests.ancestors().nth(2).unwrap().join("trellis")
+}
