@@ -99,12 +99,12 @@ impl Authorities<'_> {
                 found if found.is_empty() => return Err(HttpError::NoSystemAuthorities),
                 found => found,
             },
-            Authorities::File(file) => {
-                CertificateDer::pem_file_iter(file).and_then(Iterator::collect).map_err(|error| {
+            Authorities::File(file) => CertificateDer::pem_file_iter(file)
+                .and_then(Iterator::collect)
+                .map_err(|error| {
                     let file = file.to_owned();
                     HttpError::AuthoritiesFile { file, error }
-                })?
-            }
+                })?,
         };
         let mut store = RootCertStore::empty();
         // Some bundles contain obsolete certificates that cannot be parsed.

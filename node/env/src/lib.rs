@@ -9,6 +9,7 @@
 pub mod advice;
 pub mod choices;
 pub mod hex;
+pub mod http;
 pub mod logging;
 pub mod ownership;
 pub mod real;

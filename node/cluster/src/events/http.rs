@@ -1,22 +1,13 @@
-//! The HTTP client for webhooks.
+//! Posting events to a webhook.
 
-use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
-use hyper::client::conn::http1::{self, SendRequest};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, USER_AGENT};
 use hyper::{Request, StatusCode};
-use hyper_util::rt::TokioIo;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
 use trellis_env::Env;
+use trellis_env::http::{Authorities, HttpClient};
 
 use super::Webhook;
 use super::config::split_credentials;
@@ -25,13 +16,6 @@ use super::config::split_credentials;
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// The maximum size of a response body that is read. After a longer one, the connection is not reused.
 const RESPONSE_MAX_BYTES: usize = 64 << 10;
-/// The usual locations of the system's CA bundle. The first one that exists is used.
-const SYSTEM_AUTHORITIES: [&str; 4] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-    "/etc/ssl/cert.pem",
-];
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
@@ -39,7 +23,8 @@ type Failure = Box<dyn std::error::Error + Send + Sync>;
 pub(super) struct Connection {
     env: Env,
     webhook: Webhook,
-    open: Option<SendRequest<Full<Bytes>>>,
+    /// The client, if its last request got a response. A new client reads the certificate authorities again.
+    client: Option<HttpClient>,
 }
 
 impl Connection {
@@ -47,19 +32,16 @@ impl Connection {
         Connection {
             env,
             webhook: webhook.clone(),
-            open: None,
+            client: None,
         }
     }
 
     /// Posts a message. Returns the reason if the webhook did not accept it.
     pub(super) async fn post(&mut self, message: Bytes) -> Result<(), String> {
-        let reused = self.open.take().filter(|open| !open.is_closed());
-        let was_open = reused.is_some();
-        let env = self.env.clone();
-        let posted = env.timeout(TIMEOUT, self.try_on(reused, message.clone())).await;
-        let posted = match posted {
+        let (env, was_open) = (self.env.clone(), self.client.is_some());
+        let posted = match env.timeout(TIMEOUT, self.send(message.clone())).await {
             // The server may have closed the idle connection just as it was reused.
-            Ok(Err(_)) if was_open => env.timeout(TIMEOUT, self.try_on(None, message)).await,
+            Ok(Err(_)) if was_open => env.timeout(TIMEOUT, self.send(message)).await,
             posted => posted,
         };
         match posted {
@@ -70,30 +52,31 @@ impl Connection {
         }
     }
 
-    async fn try_on(&mut self, open: Option<SendRequest<Full<Bytes>>>, message: Bytes) -> Result<StatusCode, Failure> {
-        let mut sender = match open {
-            Some(sender) => sender,
-            None => self.dial().await?,
+    async fn send(&mut self, message: Bytes) -> Result<StatusCode, Failure> {
+        let client = match self.client.take() {
+            Some(client) => client,
+            None => HttpClient::new(&self.env, self.authorities())?,
         };
-        sender.ready().await?;
-        let response = sender.send_request(self.request(message)?).await?;
+        let response = client.send(self.request(message)?).await?;
         let status = response.status();
-        if Limited::new(response.into_body(), RESPONSE_MAX_BYTES)
-            .collect()
-            .await
-            .is_ok()
-        {
-            self.open = Some(sender);
-        }
+        // The connection can be reused only after the body has been read.
+        let _ = Limited::new(response.into_body(), RESPONSE_MAX_BYTES).collect().await;
+        self.client = Some(client);
         Ok(status)
+    }
+
+    fn authorities(&self) -> Authorities<'_> {
+        match (self.webhook.url.scheme_str(), &self.webhook.ca_file) {
+            (Some("https"), Some(file)) => Authorities::File(file),
+            (Some("https"), None) => Authorities::System,
+            _ => Authorities::None,
+        }
     }
 
     fn request(&self, message: Bytes) -> Result<Request<Full<Bytes>>, Failure> {
         let url = &self.webhook.url;
-        let path = url.path_and_query().map_or("/", |path| path.as_str());
-        let authority = url.authority().map(|authority| authority.as_str()).unwrap_or_default();
-        let (_, host) = split_credentials(authority);
-        let mut request = Request::post(path)
+        let (_, host) = split_credentials(url.authority().map_or("", |authority| authority.as_str()));
+        let mut request = Request::post(url)
             .header(HOST, host)
             .header(CONTENT_TYPE, "application/json")
             .header(USER_AGENT, concat!("trellis/", env!("CARGO_PKG_VERSION")));
@@ -102,48 +85,4 @@ impl Connection {
         }
         Ok(request.body(Full::new(message))?)
     }
-
-    async fn dial(&self) -> Result<SendRequest<Full<Bytes>>, Failure> {
-        let url = &self.webhook.url;
-        let is_secure = url.scheme_str() == Some("https");
-        let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
-        let port = url.port_u16().unwrap_or(if is_secure { 443 } else { 80 });
-        let stream = TcpStream::connect((host, port)).await;
-        let stream = stream.map_err(|error| format!("{host}:{port}: {error}"))?;
-        stream.set_nodelay(true)?;
-        if !is_secure {
-            return self.handshake(stream).await;
-        }
-        let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-            .with_safe_default_protocol_versions()?
-            .with_root_certificates(authorities(self.webhook.ca_file.as_deref())?)
-            .with_no_client_auth();
-        let name = ServerName::try_from(host.to_owned())?;
-        let stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await?;
-        self.handshake(stream).await
-    }
-
-    async fn handshake<S>(&self, stream: S) -> Result<SendRequest<Full<Bytes>>, Failure>
-    where
-        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
-        let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-        let driving = async move { drop(connection.await) };
-        self.env.spawner.spawn("webhook", Box::pin(driving));
-        Ok(sender)
-    }
-}
-
-/// Loads the certificate authorities from `file`, or else from the system's bundle.
-fn authorities(file: Option<&Path>) -> Result<RootCertStore, Failure> {
-    let known = || SYSTEM_AUTHORITIES.into_iter().map(Path::new).find(|path| path.exists());
-    let file = file.or_else(known);
-    let file = file.ok_or("no system certificate authorities were found; set ca_file for this webhook")?;
-    let mut store = RootCertStore::empty();
-    let unusable = |error| format!("{}: {error}", file.display());
-    for certificate in CertificateDer::pem_file_iter(file).map_err(unusable)? {
-        // Some system bundles contain obsolete certificates that cannot be parsed.
-        let _ = store.add(certificate.map_err(unusable)?);
-    }
-    Ok(store)
 }
