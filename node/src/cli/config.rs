@@ -139,7 +139,7 @@ impl Check {
         let mut report = preflight::run(env.clock.wall_us(), &config, file)?;
         let is_running = is_locked(&config.data_folder);
         if !is_running {
-            report.warnings.extend(preflight::check_row_store(&config)?);
+            report.warnings.extend(preflight::check_for_corruption(&config)?);
             Listeners::open_with_k2v(&config, &k2v).await?;
         }
         let (layout, name) = (&config.initial_layout, report.name);

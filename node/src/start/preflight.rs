@@ -15,7 +15,7 @@ use trellis_link::ClusterSecret;
 use trellis_s3api::front::WallTime;
 use trellis_s3api::tls::Certificates;
 use trellis_spec::layout::Layout;
-use trellis_storage::{CheckCoverage, OpenError, check_block_dirs, check_data_dir_format, check_row_store};
+use trellis_storage::{CheckCoverage, OpenError, check_block_dirs, check_data_dir_format};
 use trellis_store::NewKey;
 
 use super::first_start::FirstStart;
@@ -24,7 +24,7 @@ use super::server::ServerError;
 use crate::node::{StartError, check};
 
 #[doc(hidden)]
-pub use self::{PreflightReport as Fit, check_row_store as look_into_rows, run as look};
+pub use self::{PreflightReport as Fit, check_for_corruption as look_into_rows, run as look};
 
 /// The maximum amount of row data that is read to check for corruption.
 const ROWS_READ_MAX_BYTES: u64 = 1 << 30;
@@ -118,8 +118,8 @@ pub fn run(wall_us: u64, config: &Config, path: &Path) -> Result<PreflightReport
 
 /// Checks the row store of a stopped node for corruption, and returns a warning if it read only a part. A starting node
 /// does not need this check, because it reads the rows itself.
-pub fn check_row_store(config: &Config) -> Result<Option<String>, ServerError> {
-    let looked = check_row_store(&rows_of(&config.data_folder), ROWS_READ_MAX_BYTES);
+pub fn check_for_corruption(config: &Config) -> Result<Option<String>, ServerError> {
+    let looked = trellis_storage::check_row_store(&rows_of(&config.data_folder), ROWS_READ_MAX_BYTES);
     match looked.map_err(StartError::from)? {
         CheckCoverage::Complete => Ok(None),
         CheckCoverage::Partial => Ok(Some(

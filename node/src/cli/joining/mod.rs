@@ -109,7 +109,7 @@ impl MachineOptions {
     }
 
     fn uses_service(&self, installation: &Installation) -> bool {
-        !self.prepare && !self.foreground && service::runs(installation)
+        !self.prepare && !self.foreground && service::manages(installation)
     }
 
     /// Describes this machine's node for the layout, and creates the node if it does not exist.

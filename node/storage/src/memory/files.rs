@@ -102,7 +102,7 @@ struct Inner {
 pub(crate) struct SimDisk(Arc<Mutex<Inner>>);
 
 impl SimDisk {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let mut base = Content::default();
         base.names.insert(PathBuf::from("/"), Node::Dir);
         Self::with(base, BTreeSet::new())
@@ -123,7 +123,7 @@ impl SimDisk {
     }
 
     /// The number of recorded steps, excluding those that were compacted.
-    pub(super) fn steps(&self) -> usize {
+    pub(crate) fn steps(&self) -> usize {
         self.inner().steps.len()
     }
 
@@ -184,21 +184,21 @@ impl SimDisk {
         self.inner().fails_after = Some(successes);
     }
 
-    pub(super) fn set_capacity(&self, bytes: u64) {
+    pub(crate) fn set_capacity(&self, bytes: u64) {
         self.inner().capacity = bytes;
     }
 
-    pub(super) fn capacity(&self) -> u64 {
+    pub(crate) fn capacity(&self) -> u64 {
         self.inner().capacity
     }
 
     /// The total size of the files that are not unlinked.
-    pub(super) fn in_use(&self) -> u64 {
+    pub(crate) fn in_use(&self) -> u64 {
         self.inner().in_use()
     }
 
     /// Flips a bit for all reads.
-    pub(super) fn rot(&self, path: &Path, bit: usize) -> io::Result<()> {
+    pub(crate) fn rot(&self, path: &Path, bit: usize) -> io::Result<()> {
         let mut inner = self.inner();
         let file = inner.live.file(path)?;
         inner.flipped.insert((file, bit));
@@ -206,12 +206,12 @@ impl SimDisk {
     }
 
     /// Restores all flipped bits.
-    pub(super) fn mend(&self) {
+    pub(crate) fn mend(&self) {
         self.inner().flipped.clear();
     }
 
     /// All files below `dir`.
-    pub(super) fn files(&self, dir: &Path) -> Vec<PathBuf> {
+    pub(crate) fn files(&self, dir: &Path) -> Vec<PathBuf> {
         let inner = self.inner();
         let names = inner.live.names.iter();
         let files = names.filter(|(path, node)| path.starts_with(dir) && **node != Node::Dir);

@@ -68,7 +68,7 @@ fn start_node(dir: &Path, ahead_us: &Arc<AtomicU64>) -> NodeRun {
 }
 
 /// Starts a node on the directory. The previous run must have been dropped.
-pub(super) fn record_first_layout(dir: &Path, ahead_us: &Arc<AtomicU64>, block_bytes: usize) -> NodeRun {
+pub(super) fn start_node_with(dir: &Path, ahead_us: &Arc<AtomicU64>, block_bytes: usize) -> NodeRun {
     let real = Env::real();
     let clock = Arc::new(ShiftedClock {
         inner: real.clock.clone(),
