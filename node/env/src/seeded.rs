@@ -57,6 +57,8 @@ pub enum NodeFlaw {
     OldCopyUnnoticed,
     /// Redundancy is not reported as full until it has been verified.
     FullUnseen,
+    /// A transfer of blocks times out only when it makes no progress, however long it takes.
+    FixedBlockDeadline,
 }
 
 /// Why defects could not be selected. The process has none of them.
