@@ -65,6 +65,12 @@ impl NodeFolder {
         }
     }
 
+    /// The released name of [`Self::record_first_layout`].
+    #[doc(hidden)]
+    pub fn begin_with(&self, layout: &LayoutHash) -> Result<(), FolderError> {
+        self.record_first_layout(layout)
+    }
+
     /// Replaces the first layout; valid only for [`FirstLayoutState::Corrected`]. The commit log keeps its position,
     /// because peers may have recorded it.
     pub fn correct_first_layout(&self, layout: &LayoutHash, env: &Env, rows: RowsConfig) -> Result<(), FolderError> {

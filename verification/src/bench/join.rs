@@ -86,7 +86,7 @@ impl Join {
         let cluster = Cluster::start(&self.launch(&folder)).await?;
         let operator = Operator::of(&self.binary, &folder, IDLE);
         operator.remove_roles_from(UNDER_LOAD).await.ok_or(JoinError::Layout)?;
-        settled(&operator).await?;
+        wait_until_settled(&operator).await?;
 
         let system = System::started("trellis", &cluster).through_first(usize::from(FIRST_NODES));
         system.create_bucket().await?;
@@ -147,7 +147,7 @@ impl Join {
 async fn join(operator: &Operator, node: u16) -> Result<Duration, JoinError> {
     let clock = Clock::start();
     operator.add_role(node).await.ok_or(JoinError::Layout)?;
-    settled(operator).await?;
+    wait_until_settled(operator).await?;
     Ok(clock.elapsed())
 }
 

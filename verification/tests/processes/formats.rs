@@ -126,7 +126,7 @@ async fn data_directories_of_all_formats_open_intact_and_survive_a_crash() {
         };
         let mut cluster = Cluster::start(&launch).await.unwrap();
         let mut session = Session::new(0, cluster.target(), &Arc::new(Recorder::start()));
-        session.enter("kept");
+        session.use_bucket("kept");
         for start in ["the first start", "a start after a kill"] {
             for (key, length) in OBJECTS
                 .into_iter()

@@ -195,4 +195,10 @@ impl<'a, IsReachable: Fn(&Member) -> bool + Sync> Planner<'a, IsReachable> {
         };
         next.row_partitions().filter(has_no_quorum).count()
     }
+
+    /// The released name of [`Self::partitions_without_quorum`].
+    #[doc(hidden)]
+    pub fn out_of_reach(&self, next: &Layout) -> usize {
+        self.partitions_without_quorum(next)
+    }
 }

@@ -414,6 +414,12 @@ impl Coordinator {
         self.calls.set_known_nodes(nodes);
     }
 
+    /// The released name of [`Self::set_known_nodes`].
+    #[doc(hidden)]
+    pub fn meet(&self, nodes: impl Iterator<Item = (NodeId, PeerId)>) {
+        self.set_known_nodes(nodes);
+    }
+
     /// This node's knowledge of layouts.
     pub fn layouts(&self) -> &Arc<Layouts> {
         self.replica.layouts()

@@ -11,9 +11,6 @@ use trellis_s3api::store::versions::{ListedVersion, VersionBound, VersionScan};
 
 use crate::ClusterStore;
 
-/// The maximum number of versions in a page. It is small in unit tests, so that few writes span several pages.
-const PAGE_VERSIONS: usize = if cfg!(test) { 8 } else { 1000 };
-
 /// A key now and at an earlier time. Either version can be a delete marker.
 pub(super) struct KeyHistory {
     pub(super) current: ListedVersion,
@@ -28,6 +25,7 @@ pub(super) async fn scan(
     prefix: &str,
     from: VersionBound,
     to: Timestamp,
+    limit: usize,
 ) -> Result<Page<KeyHistory, VersionBound>, StoreError> {
     let mut keys = Vec::new();
     if let VersionBound::After(key, _) = &from {
@@ -38,7 +36,7 @@ pub(super) async fn scan(
     let scan = VersionScan {
         prefix: prefix.to_owned(),
         from,
-        limit: PAGE_VERSIONS,
+        limit,
     };
     let Page { entries, mut resume } = store.scan_versions(bucket, scan).await?;
     for version in entries {

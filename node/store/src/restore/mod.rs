@@ -38,12 +38,24 @@ pub use report::{RestoreExpiry, RestoreFailure, RestoreGroup, RestorePage, Resto
 const CONCURRENT_KEYS: usize = 32;
 /// A page starts no further key after this time, so that it ends before the client's timeout even if replicas are slow.
 const PAGE_TIME_LIMIT: Duration = Duration::from_secs(2);
+/// The maximum number of versions in a page.
+const PAGE_VERSIONS: usize = 1000;
 
 impl ClusterStore {
     /// Restores, or only previews, one page of keys. A key that fails is reported in the page and does not stop the
     /// others.
-    #[boxed]
     pub async fn restore_page(&self, bucket: &BucketInfo, request: &RestoreRequest) -> Result<RestorePage, StoreError> {
+        self.restore_page_of(bucket, request, PAGE_VERSIONS).await
+    }
+
+    /// Like [`Self::restore_page`], with at most `page_versions` versions in the page.
+    #[boxed]
+    pub async fn restore_page_of(
+        &self,
+        bucket: &BucketInfo,
+        request: &RestoreRequest,
+        page_versions: usize,
+    ) -> Result<RestorePage, StoreError> {
         let now = Timestamp::from_ms(self.coordinator.now_ms());
         let Cursor { started, from } = match &request.cursor {
             Some(text) => Cursor::parse(text)?,
@@ -66,7 +78,7 @@ impl ClusterStore {
             started,
             lifecycle: settings.get(Setting::Lifecycle).and_then(Lifecycle::parse),
         };
-        restore.page(from).await
+        restore.page(from, page_versions).await
     }
 }
 
@@ -120,9 +132,9 @@ struct Outcome {
 }
 
 impl Restore<'_> {
-    async fn page(&self, from: VersionBound) -> Result<RestorePage, StoreError> {
+    async fn page(&self, from: VersionBound, limit: usize) -> Result<RestorePage, StoreError> {
         let (prefix, to) = (&self.request.prefix, Timestamp::from_ms(self.request.to_ms));
-        let listed = history::scan(self.store, self.bucket, prefix, from, to).await?;
+        let listed = history::scan(self.store, self.bucket, prefix, from, to, limit).await?;
         let keys = &listed.entries;
 
         let clock = &self.store.coordinator.env.clock;

@@ -9,7 +9,7 @@ mod queue;
 
 mod calls;
 
-pub(crate) use trellis_node::link::{Lane, LinkError, Message, PeerId};
+pub(crate) use trellis_node::link::{Lane, LinkError, Message};
 
 pub(crate) mod limits {
     //! A stub window with unlimited credit.

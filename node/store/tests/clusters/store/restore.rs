@@ -1,4 +1,4 @@
-//! Point-in-time restore. A page has 8 versions in these tests.
+//! Point-in-time restore.
 
 use std::ops::Bound;
 use std::time::Duration;
@@ -22,6 +22,9 @@ use trellis_store::{RestoreGroup, RestorePage, RestoreRequest};
 
 use super::collection::{Cluster, bytes};
 use crate::fixtures::key;
+
+/// Small, so that few writes span several pages.
+const PAGE_VERSIONS: usize = 8;
 
 impl Cluster {
     async fn with_restorable_bucket(simulation: Simulation) -> Cluster {
@@ -55,7 +58,10 @@ impl Cluster {
     async fn restore_all(&self, request: &RestoreRequest) -> RestorePage {
         let (mut all, mut request) = (RestorePage::default(), request.clone());
         loop {
-            let page = self.stores[2].restore_page(&self.bucket, &request).await.unwrap();
+            let page = self.stores[2]
+                .restore_page_of(&self.bucket, &request, PAGE_VERSIONS)
+                .await
+                .unwrap();
             all.totals.add(page.totals);
             all.failures.extend(page.failures);
             request.cursor = page.cursor;
@@ -350,7 +356,7 @@ fn restore_requires_enabled_versioning_and_a_time_in_the_past() {
         ] {
             cluster.store_setting(Setting::Versioning, versioning.document()).await;
             let error = cluster.stores[1]
-                .restore_page(&cluster.bucket, &request)
+                .restore_page_of(&cluster.bucket, &request, PAGE_VERSIONS)
                 .await
                 .unwrap_err();
             assert!(error.to_string().contains(problem), "{error}");
