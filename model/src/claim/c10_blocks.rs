@@ -31,6 +31,11 @@ const MOVE: Plan = Plan {
     inquiries: 0,
     ..Plan::of(&[Put])
 };
+const SLOW_MOVE: Plan = Plan {
+    moves: Moves::WithoutOne,
+    ..MOVE
+};
+const RELAYED_MOVE: &str = "the block is relayed while the partition moves, one owner is slow";
 
 fn sizes() -> Vec<Size> {
     let drained = |plan| Plan {
@@ -62,10 +67,6 @@ fn sizes() -> Vec<Size> {
     };
     let both = Plan::of(&[Put, Put]);
     let aborted = Plan::of(&[Upload, Abort]);
-    let slow = Plan {
-        moves: Moves::WithoutOne,
-        ..MOVE
-    };
     let moved = Plan { inquiries: 1, ..MOVE };
     vec![
         small("P|D", "space comes back", 53_009, drained(PUT_DELETE)).took(2),
@@ -106,7 +107,7 @@ fn sizes() -> Vec<Size> {
             Search::Nearest(1_000_000),
             drained(PUT_DROP),
         ),
-        small("P", "the partition moves, one owner is slow", 79_465, slow).took(1),
+        small("P", "the partition moves, one owner is slow", 79_465, SLOW_MOVE).took(1),
         large("P", "the partition moves", None, Search::Nearest(1_000_000), MOVE),
         large("P|P", "two versions of one block", 343_580, Search::Exhaustive, both),
         small("P|D", "two inquiries", 92_964, twice).took(3),
@@ -125,6 +126,15 @@ fn sizes() -> Vec<Size> {
             walks(),
             moved,
         ),
+        relayed(small("P", "the block is relayed and collected", 64_758, Plan::of(&[Put])).took(2)),
+        relayed(large("P", RELAYED_MOVE, 1_548_685, Search::Exhaustive, SLOW_MOVE).took(48)),
+        relayed(large(
+            "P",
+            "the block is relayed and collected while the partition moves",
+            None,
+            walks(),
+            moved,
+        )),
     ]
 }
 
@@ -177,6 +187,14 @@ fn mutants() -> Vec<Mutant> {
         Mutant::rule(
             Flaw::BlockSyncedWithoutData,
             mutant_size("P", "the partition moves", MOVE),
+        ),
+        Mutant::rule(
+            Flaw::RelayCountedAsVote,
+            relayed(mutant_size("P", RELAYED_MOVE, SLOW_MOVE)),
+        ),
+        Mutant::rule(
+            Flaw::ViewCheckedBeforeFetch,
+            relayed(mutant_size("P", RELAYED_MOVE, SLOW_MOVE)),
         ),
         Mutant::configured(
             "changed-whatever-is-there",
@@ -243,6 +261,14 @@ fn large(
         effort: Effort::Large,
         ..small(script, about, 0, plan)
     }
+}
+
+/// The same size, in which replicas can also fetch the block from each other.
+fn relayed(mut size: Size) -> Size {
+    if let WorldConfig::Blocks(plan) = size.particulars {
+        size.particulars = WorldConfig::RelayedBlocks(plan);
+    }
+    size
 }
 
 fn walks() -> Search {

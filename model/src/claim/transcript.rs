@@ -36,6 +36,11 @@ pub fn for_nodes(saved: &[u8]) -> io::Result<(String, ReplayPlan)> {
     let (start, title) = (named.start, format!("{} {}", named.claim, named.world));
     let plot = match named.subject().map_err(io::Error::other)? {
         Subject::Rows(world) => world.replay_plan(start, &steps(saved)?),
+        Subject::Blocks(world) if world.has_relays() => {
+            return Err(io::Error::other(
+                "nodes cannot be made to relay a block at a given step; use `trellis-model replay` instead",
+            ));
+        }
         Subject::Blocks(world) => world.replay_plan(start, &steps(saved)?),
         Subject::Events(_)
         | Subject::Usage(_)

@@ -109,6 +109,8 @@ pub enum WorldConfig {
     StaleCopy,
     /// A lifecycle rule that a forced layout rolls back.
     Lifecycle,
+    /// Blocks that replicas can fetch from each other, with this plan of operations and faults.
+    RelayedBlocks(Plan),
 }
 
 #[doc(hidden)]
@@ -250,6 +252,7 @@ impl Size {
                 Subject::Rows(Box::new(world))
             }
             WorldConfig::Blocks(plan) => Subject::Blocks(BlockWorld::new(plan, flaw)),
+            WorldConfig::RelayedBlocks(plan) => Subject::Blocks(BlockWorld::new(plan, flaw).with_relays()),
             WorldConfig::Events => Subject::Events(EventWorld::new(self.script, flaw)),
             WorldConfig::Date => Subject::Date(DateWorld::new(self.script, flaw)),
             WorldConfig::Keys => Subject::Keys(KeyWorld::new(self.script, flaw)),
@@ -284,6 +287,7 @@ impl Size {
             _ if self.exception().is_some() => Verdict::Broken,
             WorldConfig::Rows(_)
             | WorldConfig::Blocks(_)
+            | WorldConfig::RelayedBlocks(_)
             | WorldConfig::Events
             | WorldConfig::Usage(_)
             | WorldConfig::Date

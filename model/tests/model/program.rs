@@ -144,6 +144,8 @@ fn workbench_scenario_is_rejected_for_nodes() {
     };
     let refused = empty("chain", "chain-head-answers").unwrap_err().to_string();
     assert!(refused.contains("uses a workbench protocol"), "{refused}");
+    let refused = empty("C10", "relay-counted-as-vote").unwrap_err().to_string();
+    assert!(refused.contains("cannot be made to relay"), "{refused}");
     let (title, plot) = empty("C10", "data-before-reference").unwrap();
     assert_eq!(
         (title.as_str(), plot.block.is_some()),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use trellis_spec::block::{Data, DropOutcome, Finding, Placing, UploadVerdict, dropped, proposed_until};
-use trellis_spec::quorum::{NodeId, Verdict};
+use trellis_spec::quorum::NodeId;
 use trellis_spec::register::{
     Accepted, Conditional, ConditionalOutcome, Content, Fetch, Input, OpId, Read, ReadOutcome, RoundRequest, Step,
     Write, WriteMode, WriteOutcome,
@@ -67,7 +67,7 @@ impl BlockWorld {
     }
 
     /// The stage of a process after it has received all replies of its round, with that of `last` at the end.
-    fn replay_round(&self, state: &State, at: u8, last: Option<u8>) -> (Stage, Step<Row, AttemptEnd>) {
+    pub(super) fn replay_round(&self, state: &State, at: u8, last: Option<u8>) -> (Stage, Step<Row, AttemptEnd>) {
         let process = &state.processes[usize::from(at)];
         let mut stage = (*process.stage).clone();
         let mut step = Step::Wait;
@@ -129,6 +129,8 @@ impl BlockWorld {
                     }
                 }
             }
+            Action::Relay(at, source, target) => self.start_relay(state, at, source, target),
+            Action::ContinueRelay => self.continue_relay(state),
             Action::Notice(at) => state.node(at).noticed = true,
             Action::Delete(at) => {
                 state.deleted |= state.nodes[usize::from(at)].data == Data::Verified;
@@ -184,7 +186,7 @@ impl BlockWorld {
         Write::new(mode, Self::row_sets(), OpId(process.version.0), content, process.until)
     }
 
-    fn place(&self, state: &mut State, at: u8, with_data: bool) {
+    pub(super) fn place(&self, state: &mut State, at: u8, with_data: bool) {
         let process = state.process(at);
         let reference = reference(process.version, process.until);
         let view = process.view;
@@ -207,6 +209,9 @@ impl BlockWorld {
 
     fn end_round(&self, state: &mut State, at: u8) {
         let call = state.process(at).call.take();
+        if let Some(relay) = &mut state.relay {
+            relay.caller.take_if(|caller| *caller == at);
+        }
         for number in (0..).take(state.nodes.len()) {
             if state.nodes[usize::from(number)].slots[usize::from(at)] == Slot::Empty {
                 continue;
@@ -231,7 +236,7 @@ impl BlockWorld {
         self.on_step(state, at, step);
     }
 
-    fn on_step(&self, state: &mut State, at: u8, mut step: Step<Row, AttemptEnd>) {
+    pub(super) fn on_step(&self, state: &mut State, at: u8, mut step: Step<Row, AttemptEnd>) {
         loop {
             step = match step {
                 Step::Wait => return,
@@ -273,52 +278,8 @@ impl BlockWorld {
         self.send(state, at, Call::Row(key, ask.request), 0..ROW_REPLICAS);
     }
 
-    /// A node serves the request of a process, but the reply is lost. With `cut`, the node crashes midway.
-    fn serve_only(&self, state: &mut State, at: u8, node: u8, cut: bool) {
-        let Some(call) = state.process(at).call.clone() else {
-            return;
-        };
-        let node = state.node(node);
-        node.slots[usize::from(at)] = Slot::Served;
-        self.handle(node, &call, cut);
-    }
-
-    fn deliver(&self, state: &mut State, at: u8, number: u8) {
-        let Some(call) = state.process(at).call.clone() else {
-            return;
-        };
-        let node = state.node(number);
-        let Some(response) = self.handle(node, &call, false) else {
-            return;
-        };
-        // All replies under the older view are discarded.
-        if let NodeReply::Stale(view) = response {
-            let process = state.process(at);
-            process.view = process.view.join(view);
-            node_slot(state, number, at, Slot::Served);
-            let with_data = matches!(call, Call::Keep { with_data: true, .. });
-            return self.place(state, at, with_data);
-        }
-        node_slot(state, number, at, Slot::Answered(response));
-        let (stage, step) = self.replay_round(state, at, Some(number));
-        if let Stage::Placing(placing) = &stage {
-            return match placing.verdict() {
-                Verdict::Reached => self.on_stored(state, at),
-                Verdict::Pending => {}
-                Verdict::Impossible => {
-                    state.process(at).result = LastResult::NotStored;
-                    self.finish(state, at);
-                }
-            };
-        }
-        if !matches!(step, Step::Wait) {
-            state.process(at).stage = Arc::new(stage);
-            self.on_step(state, at, step);
-        }
-    }
-
     /// Writes the row that refers to the block, now that the block is stored.
-    fn on_stored(&self, state: &mut State, at: u8) {
+    pub(super) fn on_stored(&self, state: &mut State, at: u8) {
         self.end_round(state, at);
         let process = state.process(at);
         process.result = LastResult::Stored;
@@ -484,8 +445,4 @@ const TRIES: u8 = 4;
 
 fn index(node: NodeId) -> u8 {
     u8::try_from(node.0).unwrap_or(u8::MAX)
-}
-
-fn node_slot(state: &mut State, node: u8, process: u8, slot: Slot) {
-    state.node(node).slots[usize::from(process)] = slot;
 }

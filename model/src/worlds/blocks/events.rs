@@ -1,7 +1,9 @@
 //! The steps of a block world as the messages and notes of a sequence diagram.
 
 use stateright::{Expectation, Model};
+use trellis_spec::block::RelayStep;
 
+use super::relay::RelayOutcome;
 use super::show::{call, data, references, show_reply, version};
 use super::state::State;
 use super::{Action, BlockWorld, Verdict, numbered, rules};
@@ -127,7 +129,32 @@ impl BlockWorld {
                 super::transition::LEAVING,
                 "drops everything, because it left the partition",
             ),
+            Action::Relay(at, source, target) => {
+                let text = format!("store the block from {}", names.of(source));
+                vec![message(Party::Client(at), place(target), Line::Request, text)]
+            }
+            Action::ContinueRelay => self.relay_events(last, names),
         }
+    }
+
+    /// The next step of the relay, and the reply that follows it, if any.
+    fn relay_events(&self, last: &State, names: &Names) -> Vec<Event> {
+        let Some(relay) = &last.relay else {
+            return Vec::new();
+        };
+        let target = Party::Node(names.of(relay.target));
+        let outcome = self.run_relay_step(&mut last.clone(), relay.clone());
+        let text = match (relay.step(), &outcome) {
+            (_, RelayOutcome::FetchFailed) => "cannot fetch the data, because the source has deleted it",
+            (RelayStep::Fetch, _) => "fetches the data from the source",
+            (RelayStep::CheckView, _) => "checks the view of the request",
+        };
+        let mut events = vec![note(target, text)];
+        if let RelayOutcome::Replies(reply) = outcome {
+            let caller = relay.caller.map_or(Party::UnderWay, Party::Client);
+            events.push(message(target, caller, Line::Answer, show_reply(&reply)));
+        }
+        events
     }
 
     /// The request of a process, and the node's reply.

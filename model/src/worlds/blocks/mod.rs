@@ -15,11 +15,13 @@
 mod act;
 mod bucket;
 mod check;
+mod delivery;
 mod drain;
 mod events;
 mod inquiry;
 mod last_result;
 mod node;
+mod relay;
 mod replay;
 mod rules;
 mod show;
@@ -180,6 +182,8 @@ pub struct BlockWorld {
     missing_guard: Option<Flaw>,
     /// Whether the nodes are kept sorted, which merges symmetric states.
     sorted: bool,
+    /// Whether replicas can fetch the block from each other.
+    relays: bool,
 }
 
 /// The result of checking a state.
@@ -233,6 +237,10 @@ pub enum Action {
     Retire(u8),
     /// The node that left the partition drops its references and data.
     Leave,
+    /// A process (first number) asks a node (third number) to fetch the block from another one (second number).
+    Relay(u8, u8, u8),
+    /// The node that was asked to fetch the block takes its next step.
+    ContinueRelay,
 }
 
 impl BlockWorld {
@@ -242,12 +250,27 @@ impl BlockWorld {
             plan,
             missing_guard,
             sorted: plan.moves == Moves::Never,
+            relays: false,
         }
     }
 
     /// The same world without symmetry reduction, so that every node keeps its position and its name.
     pub fn unsorted(self) -> Self {
         BlockWorld { sorted: false, ..self }
+    }
+
+    /// The same world, in which replicas can also fetch the block from each other. A relay refers to nodes by their
+    /// positions, so the nodes are not sorted.
+    pub(crate) fn with_relays(self) -> Self {
+        BlockWorld {
+            relays: true,
+            ..self.unsorted()
+        }
+    }
+
+    /// Whether replicas can fetch the block from each other.
+    pub(crate) fn has_relays(&self) -> bool {
+        self.relays
     }
 
     fn moves(&self) -> bool {
@@ -343,6 +366,7 @@ impl BlockWorld {
             processes: (0..=self.collector()).map(process).collect(),
             dead: BTreeMap::new(),
             pulling: vec![None; usize::from(self.node_count())],
+            relay: None,
             stored_before: BTreeSet::new(),
             times,
             inquiries: 0,
@@ -402,6 +426,9 @@ impl Model for BlockWorld {
         if self.moves() {
             self.transition_actions(state, actions);
         }
+        if self.relays {
+            self.relay_actions(state, actions);
+        }
     }
 
     fn next_state(&self, state: &State, action: Action) -> Option<State> {
@@ -445,6 +472,9 @@ impl Model for BlockWorld {
             properties.push(Property::sometimes("the partition moved", |_, state: &State| {
                 state.nodes.iter().any(|node| node.view.lo == LayoutVersion(2))
             }));
+        }
+        if self.relays {
+            properties.extend(self.relay_properties());
         }
         properties
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use trellis_spec::block::{Data, ReferenceState, StorePayload, StoreReply, StoreStep, Storing, removable};
 use trellis_spec::gate::GateState;
+use trellis_spec::layout::View;
 use trellis_spec::peer::{StoredRow, serve_row};
 use trellis_spec::register::{Request, Served};
 use trellis_spec::row::{BlockReference, Row};
@@ -48,10 +49,9 @@ impl BlockWorld {
                 with_data,
                 view,
             } => {
-                if self.plan.moves != Moves::Unchecked && (node.view.hi > view.hi || node.view.lo > view.lo) {
-                    return Some(NodeReply::Stale(node.view));
+                if let Err(newer) = self.admit(node, *view) {
+                    return Some(NodeReply::Stale(newer));
                 }
-                node.view = node.view.join(*view);
                 let brought = if *with_data {
                     StorePayload::Data
                 } else {
@@ -62,7 +62,16 @@ impl BlockWorld {
         }
     }
 
-    fn keep(
+    /// Adopts the view of a request to store the block, or returns the node's view if that is newer.
+    pub(super) fn admit(&self, node: &mut Node, view: View) -> Result<(), View> {
+        if self.plan.moves != Moves::Unchecked && (node.view.hi > view.hi || node.view.lo > view.lo) {
+            return Err(node.view);
+        }
+        node.view = node.view.join(view);
+        Ok(())
+    }
+
+    pub(super) fn keep(
         &self,
         node: &mut Node,
         reference: &BlockReference,

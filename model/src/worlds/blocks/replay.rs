@@ -158,6 +158,7 @@ impl BlockWorld {
             Action::Notice(_) => block(BlockAction::Notice),
             Action::Delete(column) => block(BlockAction::Delete { node: node(column) }),
             Action::Fetch(column) => block(BlockAction::Fetch { node: node(column) }),
+            Action::Relay(..) | Action::ContinueRelay => unreachable!("a world with relays has no replay plan"),
         }
     }
 
@@ -210,7 +211,7 @@ impl BlockWorld {
             Action::Inquire(_) => self.collector(),
             Action::Late(..) | Action::Drop(..) | Action::Notice(_) | Action::Delete(_) => return,
             Action::Learn | Action::Pull(..) | Action::Fetch(_) | Action::Synced(_) => return,
-            Action::Retire(_) | Action::Leave => return,
+            Action::Retire(_) | Action::Leave | Action::Relay(..) | Action::ContinueRelay => return,
         };
         for (column, node) in (0..).zip(&state.nodes) {
             for call in &node.late {

@@ -66,6 +66,12 @@ impl State {
             let late = self.nodes[usize::from(*index)].late.iter();
             lines.extend(late.map(|late| format!("in flight to {}: {}", names.of(*index), call(late))));
         }
+        lines.extend(self.relay.iter().map(|relay| {
+            let source = relay.source.map(|source| names.of(source));
+            let progress = source.map_or("has the data".to_owned(), |source| format!("will fetch from {source}"));
+            let (target, version) = (names.of(relay.target), version(relay.reference.version));
+            format!("relay of {version}: {target} {progress}")
+        }));
         for (at, process) in self.processes.iter().enumerate() {
             let slots = by_name.iter().map(|node| &self.nodes[usize::from(*node)].slots[at]);
             let slots: String = slots.map(slot).collect();

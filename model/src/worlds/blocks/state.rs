@@ -18,6 +18,7 @@ use trellis_spec::row::{
 use trellis_spec::stamp::Stamp;
 
 use super::last_result::LastResult;
+use super::relay::Relay;
 use super::rules::R;
 
 /// Identifies one of the four rows.
@@ -166,6 +167,8 @@ pub struct State {
     pub(super) dead: BTreeMap<VersionId, Dead>,
     /// The progress of each new owner's pull, and the view under which it runs.
     pub(super) pulling: Vec<Option<(View, Pulling<R>)>>,
+    /// The relay that is in progress.
+    pub(super) relay: Option<Relay>,
     /// The versions whose block was stored while only the first layout was active.
     pub(super) stored_before: BTreeSet<VersionId>,
     pub(super) times: Vec<u64>,

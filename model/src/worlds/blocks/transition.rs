@@ -91,6 +91,7 @@ impl BlockWorld {
             }
             Action::Inquire(_) | Action::Deliver(..) | Action::Lose(..) | Action::Cut(..) => {}
             Action::Patience(_) | Action::Late(..) | Action::Drop(..) | Action::Notice(_) | Action::Delete(_) => {}
+            Action::Relay(..) | Action::ContinueRelay => {}
         }
     }
 
