@@ -226,8 +226,9 @@ pub mod link {
     #[doc(hidden)]
     pub use trellis_link::AddressConflict as Taken;
     pub use trellis_link::{
-        AddressConflict, ClusterSecret, HandshakeError, Host, Identity, Lane, LaneState, LaneStatus, LinkError, Mesh,
-        MeshConfig, Message, Network, NotAPeerId, PeerId, PeerStatus, Service, Timing, VERSION,
+        AddressConflict, ClusterSecret, Flow, HandshakeError, Host, Identity, Lane, LaneState, LaneStatus, LinkError,
+        Mesh, MeshConfig, Message, Network, NotAPeerId, PeerId, PeerStatus, Progress, Service, Timing, Traffic,
+        VERSION,
     };
 }
 

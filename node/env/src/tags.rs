@@ -29,6 +29,8 @@ pub mod message {
         GOSSIP = b'l';
         /// A query for the commit position that a peer remembers of the sender. The reply starts with the same tag.
         RECALL = b'r';
+        /// A request to store a block that the receiver fetches from another replica.
+        STORE_FROM = b's';
         /// A query for bucket usage.
         USAGE = b'u';
         /// A request for the watches of K2V polls that have fired.

@@ -25,11 +25,28 @@ enum Calls {
     Closed,
 }
 
-/// A call that awaits its reply. It keeps its credit even if the caller abandons it, because the peer is still serving
-/// it.
+/// A call that awaits its reply. Once its request has been sent, it keeps its credit even if the caller abandons it,
+/// because the peer is still serving it.
 struct Call {
     reply: oneshot::Sender<Result<Message, LinkError>>,
     _credit: Credit,
+}
+
+/// Abandons a call if the caller drops it before the reply.
+struct AbandonGuard<'a> {
+    calling: &'a Calling,
+    number: Option<u64>,
+}
+
+impl Drop for AbandonGuard<'_> {
+    fn drop(&mut self) {
+        if let Some(number) = self.number
+            && self.calling.connection.abandon(number)
+            && let Calls::Open { waiting, .. } = &mut *self.calling.lock()
+        {
+            waiting.remove(&number);
+        }
+    }
 }
 
 impl Calling {
@@ -57,7 +74,13 @@ impl Calling {
             .register(Call { reply, _credit: credit })
             .ok_or(LinkError::NotConnected)?;
         self.connection.send(Frame::Request { number, message }, None);
-        receiver.await.unwrap_or(Err(LinkError::Lost))
+        let mut guard = AbandonGuard {
+            calling: &self,
+            number: Some(number),
+        };
+        let reply = receiver.await;
+        guard.number.take();
+        reply.unwrap_or(Err(LinkError::Lost))
     }
 
     /// Fails all pending and future calls, because the connection has closed.
@@ -104,6 +127,7 @@ impl Receive for Calling {
             }
             Frame::Failed { number } => self.reply(number, Err(LinkError::Lost)),
             Frame::Request { .. } | Frame::Ping { .. } | Frame::Pong { .. } => Err(Violation::WrongDirection),
+            Frame::Fragment { .. } | Frame::Cancel { .. } => Err(Violation::WrongDirection),
         }
     }
 }

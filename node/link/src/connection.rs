@@ -4,27 +4,39 @@
 //! batches and flushes once per batch, so that under load many small frames share a TLS record and a system call. Both
 //! sides send pings to detect a broken path or a stuck peer ([`heartbeat`]).
 
+mod delivery;
 mod heartbeat;
+mod reassembly;
 
 use std::future::Future;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bytes::{BufMut, BytesMut};
+use bytes::{Buf, BufMut, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio_util::sync::CancellationToken;
 use trellis_env::Env;
 
-use crate::Lane;
 use crate::frame::{Batch, Frame, HEADER_BYTES, Header, Violation};
 use crate::handshake::Stream;
 use crate::limits::{ServingPermit, Timing, Window};
-use crate::queue::Queue;
+use crate::queue::{Queue, Sent, Share};
+use crate::traffic::Meters;
+use crate::{Lane, SINCE_FRAGMENTS};
+use delivery::{Deliveries, Written};
 pub(crate) use heartbeat::{IDLE_INTERVAL, Idling, Side};
+use reassembly::Reassembly;
 
 /// A new sample contributes 1/N to the moving average of the round-trip time.
 const ROUND_TRIP_WEIGHT: u64 = 8;
+
+/// At the measured rate, the long messages in one batch take this fraction of a second.
+const BATCHES_PER_SECOND: u64 = 50;
+/// The bytes of long messages in one batch: the minimum, and the value until the rate has been measured.
+const SHARE_MIN_BYTES: usize = 16 << 10;
+const SHARE_INITIAL_BYTES: usize = 128 << 10;
 
 /// The reason why a connection closed.
 #[derive(Debug, thiserror::Error)]
@@ -47,6 +59,16 @@ pub(crate) trait Receive: Send + Sync {
     fn receive(&self, frame: Frame) -> Result<(), Violation>;
 }
 
+/// The other end of a connection.
+#[derive(Default)]
+pub(crate) struct Remote {
+    /// The negotiated link version.
+    pub(crate) version: u16,
+    /// Whether this node sends the requests.
+    pub(crate) is_called: bool,
+    pub(crate) meters: Arc<Meters>,
+}
+
 /// The state of a connection apart from its socket: the send queue, the window and the peer's liveness.
 pub(crate) struct Connection {
     pub env: Env,
@@ -54,6 +76,8 @@ pub(crate) struct Connection {
     pub window: Window,
     timing: Timing,
     queue: Queue,
+    remote: Remote,
+    deliveries: Mutex<Deliveries>,
     last_received_us: AtomicU64,
     /// Zero until the first pong.
     round_trip_us: AtomicU64,
@@ -64,13 +88,15 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    pub(crate) fn new(env: Env, lane: Lane, timing: Timing, idling: Option<Idling>) -> Self {
+    pub(crate) fn new(env: Env, lane: Lane, timing: Timing, idling: Option<Idling>, remote: Remote) -> Self {
         let connection = Self {
             env,
             lane,
             window: Window::new(lane),
             timing,
             queue: Queue::default(),
+            remote,
+            deliveries: Mutex::default(),
             last_received_us: AtomicU64::new(0),
             round_trip_us: AtomicU64::new(0),
             idling,
@@ -105,8 +131,32 @@ impl Connection {
     /// Queues a frame, or discards it if the connection has closed. `permit` is released when the frame leaves the
     /// queue.
     pub(crate) fn send(&self, frame: Frame, permit: Option<ServingPermit>) {
-        self.queue.push(|waiting| waiting.frames.push_back((frame, permit)));
+        let bytes = frame.message().map_or(0, |(_, message)| message.size_bytes());
+        self.queue.push(|waiting| match self.lane.is_long(bytes) {
+            true => waiting.long.push_back((frame, permit)),
+            false => waiting.short.push_back((frame, permit)),
+        });
         self.signal_request(Side::Dialer);
+    }
+
+    /// Stops the transfers of a call whose caller has gone. Returns whether the request was withdrawn, in which case no
+    /// reply will arrive.
+    pub(crate) fn abandon(&self, number: u64) -> bool {
+        let sent = self.queue.withdraw(number);
+        let tells_peer = match sent {
+            Sent::Nothing => false,
+            Sent::Fragments => true,
+            Sent::Everything => self.lane == Lane::Bulk && self.remote.version >= SINCE_FRAGMENTS,
+        };
+        if tells_peer {
+            self.send(Frame::Cancel { number }, None);
+        }
+        sent != Sent::Everything
+    }
+
+    /// Removes what remains of a queued reply. Returns whether there was any.
+    pub(crate) fn withdraw(&self, number: u64) -> bool {
+        self.queue.withdraw(number) != Sent::Everything
     }
 
     /// The time since data was last received from the peer.
@@ -144,51 +194,67 @@ impl Connection {
     }
 
     async fn read(&self, mut reader: ReadHalf<Stream>, receiver: &impl Receive) -> Result<(), CloseReason> {
+        let mut reassembly = Reassembly::default();
         loop {
-            match self.read_frame(&mut reader).await? {
-                Frame::Ping { number } => self.queue.push(|waiting| waiting.pong = Some(number)),
-                Frame::Pong { number } => self.record_pong(number),
-                frame @ (Frame::Request { .. }
-                | Frame::Reply { .. }
-                | Frame::TooLarge { .. }
-                | Frame::Failed { .. }) => {
-                    receiver.receive(frame)?;
-                }
+            let frame = self.read_frame(&mut reader, &reassembly).await?;
+            let frame = reassembly.add(frame, self.lane)?;
+            self.is_receiving.store(reassembly.is_partial(), Ordering::Relaxed);
+            match frame {
+                None => {}
+                Some(Frame::Ping { number }) => self.queue.push(|waiting| waiting.pong = Some(number)),
+                Some(Frame::Pong { number }) => self.record_pong(number),
+                Some(frame) => receiver.receive(frame)?,
             }
         }
     }
 
-    async fn read_frame(&self, reader: &mut ReadHalf<Stream>) -> Result<Frame, CloseReason> {
+    async fn read_frame(&self, reader: &mut ReadHalf<Stream>, reassembly: &Reassembly) -> Result<Frame, CloseReason> {
         let mut header = [0; HEADER_BYTES];
-        self.fill(reader, &mut header.as_mut_slice()).await?;
+        self.fill(reader, &mut header.as_mut_slice(), None).await?;
         let header = Header::decode(&header, self.lane)?;
-        let mut payload = BytesMut::with_capacity(header.payload_bytes()).limit(header.payload_bytes());
-        if header.payload_bytes() > 0 {
+        let bytes = header.payload_bytes();
+        let mut payload = BytesMut::with_capacity(bytes).limit(bytes);
+        if bytes > 0 {
             self.is_receiving.store(true, Ordering::Relaxed);
             self.signal_request(Side::Listener);
-            self.fill(reader, &mut payload).await?;
-            self.is_receiving.store(false, Ordering::Relaxed);
+            // The time since the previous fragment of a message belongs to its transfer.
+            let started_us = match reassembly.continues(header.number()) {
+                true => Some(0),
+                false => (header.is_fragment() || self.lane.is_long(bytes))
+                    .then(|| self.last_received_us.load(Ordering::Relaxed)),
+            };
+            self.fill(reader, &mut payload, self.own_call(true)).await?;
+            if let Some(started_us) = started_us.filter(|_| self.lane == Lane::Bulk) {
+                let (start, end) = (Duration::from_micros(started_us), self.env.clock.monotonic());
+                self.remote.meters.received.rate().record(bytes, start, end);
+            }
         }
         Ok(header.complete(payload.into_inner().freeze())?)
     }
 
     /// Reads directly into `buffer` until it is full.
-    async fn fill(&self, reader: &mut ReadHalf<Stream>, buffer: &mut impl BufMut) -> Result<(), CloseReason> {
+    async fn fill(
+        &self,
+        reader: &mut ReadHalf<Stream>,
+        buffer: &mut impl BufMut,
+        own_call: Option<Lane>,
+    ) -> Result<(), CloseReason> {
         while buffer.has_remaining_mut() {
             match reader.read_buf(buffer).await {
                 Ok(0) => return Err(CloseReason::Closed),
-                Ok(_) => self.record_activity(),
+                Ok(bytes) => self.remote.meters.received.count(bytes, own_call),
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Err(CloseReason::Closed),
                 Err(error) => return Err(CloseReason::Io(error)),
             }
+            self.record_activity();
         }
         Ok(())
     }
 
     async fn write(&self, mut writer: WriteHalf<Stream>) -> CloseReason {
         loop {
-            let written = match self.queue.next().await {
-                Some(batch) => write_batch(&mut writer, batch).await,
+            let written = match self.queue.next(self.share()).await {
+                Some(batch) => self.write_batch(&mut writer, batch).await,
                 None => {
                     return writer
                         .shutdown()
@@ -202,12 +268,58 @@ impl Connection {
         }
     }
 
+    async fn write_batch(&self, writer: &mut WriteHalf<Stream>, mut batch: Batch) -> io::Result<()> {
+        let is_measured = self.lane == Lane::Bulk && batch.long_bytes > 0;
+        let started_at = is_measured.then(|| self.env.clock.monotonic());
+        let own_call = self.own_call(batch.has_messages);
+        while batch.has_remaining() {
+            match writer.write_buf(&mut batch).await? {
+                0 => return Err(io::ErrorKind::WriteZero.into()),
+                bytes => self.remote.meters.sent.count(bytes, own_call),
+            }
+        }
+        writer.flush().await?;
+        if let Some(started_at) = started_at {
+            let (bytes, ping) = (batch.long_bytes, self.now_us());
+            self.deliveries().push(Written {
+                bytes,
+                started_at,
+                ping,
+            });
+            self.queue.push(|waiting| waiting.ping = Some(ping));
+        }
+        Ok(())
+    }
+
+    fn share(&self) -> Share {
+        let rate = self.remote.meters.sent.rate().bytes_per_second();
+        let bytes = rate.and_then(|rate| usize::try_from(rate / BATCHES_PER_SECOND).ok());
+        Share {
+            bytes: bytes
+                .unwrap_or(SHARE_INITIAL_BYTES)
+                .clamp(SHARE_MIN_BYTES, self.lane.message_max_bytes()),
+            can_fragment: self.remote.version >= SINCE_FRAGMENTS,
+        }
+    }
+
+    /// The lane on which bytes count as progress. Only the messages of this node's own calls do.
+    fn own_call(&self, is_message: bool) -> Option<Lane> {
+        (is_message && self.remote.is_called).then_some(self.lane)
+    }
+
+    fn deliveries(&self) -> MutexGuard<'_, Deliveries> {
+        self.deliveries.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn record_activity(&self) {
         self.last_received_us.store(self.now_us(), Ordering::Relaxed);
     }
 
     /// Updates the round-trip estimate from a pong, whose number is the time at which the ping was queued.
     fn record_pong(&self, number: u64) {
+        let now = self.env.clock.monotonic();
+        self.deliveries()
+            .confirm(number, now, &mut self.remote.meters.sent.rate());
         let sample = self.now_us().saturating_sub(number).max(1);
         let estimate = match self.round_trip_us.load(Ordering::Relaxed) {
             0 => sample,
@@ -221,9 +333,4 @@ impl Connection {
     fn now_us(&self) -> u64 {
         u64::try_from(self.env.clock.monotonic().as_micros()).unwrap_or(u64::MAX)
     }
-}
-
-async fn write_batch(writer: &mut WriteHalf<Stream>, mut batch: Batch) -> io::Result<()> {
-    writer.write_all_buf(&mut batch).await?;
-    writer.flush().await
 }

@@ -126,7 +126,7 @@ async fn prove_cluster(shared: Arc<Shared>, address: String) {
 
 async fn use_connection(shared: &Shared, peer: &Peer, address: &str, lane: Lane, stream: Stream) {
     let version = handshake::version(&stream);
-    let connection = shared.connection(lane, version, Side::Dialer);
+    let connection = shared.connection(peer.id, lane, version, Side::Dialer);
     let calling = Arc::new(Calling::new(connection, version));
     peer.connected(lane, Arc::clone(&calling));
     shared.roster.changed();

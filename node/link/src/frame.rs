@@ -3,6 +3,8 @@
 //! A frame consists of a header of [`HEADER_BYTES`] (kind, number, head length and body length; little-endian), the
 //! message's head and its body. The caller chooses a request's number, and the reply repeats it, so replies can arrive
 //! in any order.
+//!
+//! On a slow link, the start of a long body is sent ahead in fragments, so that other frames can pass between them.
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
@@ -47,6 +49,38 @@ pub enum Frame {
     Pong {
         number: u64,
     },
+    /// The next bytes of the body of a request or reply. The frame of that message follows, with the rest of the body.
+    Fragment {
+        number: u64,
+        data: Bytes,
+    },
+    /// The caller has abandoned a request. If the whole request has arrived, it still gets a reply or a failure.
+    Cancel {
+        number: u64,
+    },
+}
+
+impl Frame {
+    /// The number and the message of a request or reply.
+    pub fn message(&self) -> Option<(u64, &Message)> {
+        match self {
+            Frame::Request { number, message } | Frame::Reply { number, message } => Some((*number, message)),
+            Frame::TooLarge { .. } | Frame::Failed { .. } | Frame::Ping { .. } | Frame::Pong { .. } => None,
+            Frame::Fragment { .. } | Frame::Cancel { .. } => None,
+        }
+    }
+
+    /// Removes the first `bytes` of the body of a request or reply, and returns them as a fragment. Returns `None`
+    /// unless the body is longer.
+    pub fn split_fragment(&mut self, bytes: usize) -> Option<Frame> {
+        let (Frame::Request { number, message } | Frame::Reply { number, message }) = self else {
+            return None;
+        };
+        (message.body.len() > bytes).then(|| Frame::Fragment {
+            number: *number,
+            data: message.body.split_to(bytes),
+        })
+    }
 }
 
 /// A protocol violation by the peer, which closes the connection.
@@ -84,7 +118,7 @@ impl Header {
             bytes.get_u32_le(),
             bytes.get_u32_le(),
         );
-        if !(REQUEST..=PONG).contains(&kind) {
+        if !(REQUEST..=CANCEL).contains(&kind) {
             return Err(Violation::UnknownKind(kind));
         }
         let (total, limit) = (u64::from(head) + u64::from(body), lane.message_max_bytes());
@@ -102,6 +136,14 @@ impl Header {
     /// The size of the payload that follows the header.
     pub fn payload_bytes(&self) -> usize {
         self.head_bytes + self.body_bytes
+    }
+
+    pub fn number(&self) -> u64 {
+        self.number
+    }
+
+    pub fn is_fragment(&self) -> bool {
+        self.kind == FRAGMENT
     }
 
     /// Builds the frame from its payload, without copying.
@@ -129,6 +171,8 @@ impl Header {
             (FAILED, 0, 0) => Ok(Frame::Failed { number }),
             (PING, 0, 0) => Ok(Frame::Ping { number }),
             (PONG, 0, 0) => Ok(Frame::Pong { number }),
+            (FRAGMENT, 0, 1..) => Ok(Frame::Fragment { number, data: payload }),
+            (CANCEL, 0, 0) => Ok(Frame::Cancel { number }),
             (_, _, _) => Err(Violation::Malformed),
         }
     }
@@ -140,6 +184,8 @@ const TOO_LARGE: u8 = 3;
 const FAILED: u8 = 4;
 const PING: u8 = 5;
 const PONG: u8 = 6;
+const FRAGMENT: u8 = 8;
+const CANCEL: u8 = 9;
 
 /// Encoded frames that are ready to be written to the socket.
 #[derive(Default)]
@@ -147,6 +193,10 @@ pub struct Batch {
     chunks: VecDeque<Bytes>,
     gathered: BytesMut,
     bytes: usize,
+    /// Whether the batch has any part of a request or reply.
+    pub has_messages: bool,
+    /// The bytes that belong to long messages.
+    pub long_bytes: usize,
 }
 
 impl Batch {
@@ -163,6 +213,11 @@ impl Batch {
             Frame::Failed { number } => self.push_header(FAILED, number, 0, 0),
             Frame::Ping { number } => self.push_header(PING, number, 0, 0),
             Frame::Pong { number } => self.push_header(PONG, number, 0, 0),
+            Frame::Fragment { number, data } => {
+                let head = Bytes::new();
+                self.push_message(FRAGMENT, number, Message { head, body: data });
+            }
+            Frame::Cancel { number } => self.push_header(CANCEL, number, 0, 0),
         }
     }
 
@@ -178,6 +233,7 @@ impl Batch {
     }
 
     fn push_message(&mut self, kind: u8, number: u64, message: Message) {
+        self.has_messages = true;
         self.push_header(kind, number, message.head.len(), message.body.len());
         self.push_part(message.head);
         self.push_part(message.body);
@@ -275,7 +331,12 @@ mod tests {
                 bytes: choices.any(),
             }),
             Some(Frame::TooLarge { .. }) => Some(Frame::Failed { number }),
-            Some(Frame::Failed { .. }) => None,
+            Some(Frame::Failed { .. }) => Some(Frame::Fragment {
+                number,
+                data: Bytes::from(vec![choices.any::<u8>(); 5_000]),
+            }),
+            Some(Frame::Fragment { .. }) => Some(Frame::Cancel { number }),
+            Some(Frame::Cancel { .. }) => None,
         })
     }
 
@@ -347,7 +408,7 @@ mod tests {
             Header::decode(&bytes, Lane::Control)
         };
         assert_eq!(header(0, 0, 0).unwrap_err(), Violation::UnknownKind(0));
-        assert_eq!(header(7, 0, 0).unwrap_err(), Violation::UnknownKind(7));
+        assert_eq!(header(10, 0, 0).unwrap_err(), Violation::UnknownKind(10));
         let limit = Lane::Control.message_max_bytes();
         assert_eq!(
             header(1, 1 << 20, 1).unwrap_err(),
@@ -368,6 +429,9 @@ mod tests {
             (FAILED, 1, 0),
             (PING, 0, 1),
             (PONG, 1, 1),
+            (FRAGMENT, 0, 0),
+            (FRAGMENT, 1, 1),
+            (CANCEL, 0, 1),
         ] {
             let header = header(kind, head, body).unwrap();
             let payload = Bytes::from(vec![0; header.payload_bytes()]);

@@ -331,7 +331,7 @@ fn binding(stream: &Stream) -> Result<[u8; 32], HandshakeError> {
 }
 
 fn prepare(socket: TcpStream) -> io::Result<BufReader<TcpStream>> {
-    socket.set_nodelay(true)?;
+    crate::socket::tune(&socket)?;
     Ok(BufReader::with_capacity(READ_AHEAD_BYTES, socket))
 }
 

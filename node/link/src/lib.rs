@@ -28,7 +28,9 @@ mod queue;
 mod roster;
 mod serving;
 pub mod simulated;
+mod socket;
 pub mod tls;
+mod traffic;
 
 #[cfg(test)]
 mod tests;
@@ -47,6 +49,7 @@ pub use joining::Host;
 pub use limits::Timing;
 pub use mesh::{Mesh, MeshConfig};
 pub use roster::{AddressConflict, LaneState, LaneStatus, PeerStatus};
+pub use traffic::{Flow, Progress, RateEstimate, Traffic};
 
 use trellis_env::Boxed;
 
@@ -76,6 +79,10 @@ pub const SINCE_RANGE_DIGESTS: u16 = 14;
 pub const SINCE_LOCAL_READS: u16 = 15;
 /// The first link version in which a node can fetch the commit position that a peer has recorded for it.
 pub const SINCE_RECALL: u16 = 16;
+/// The first link version in which long messages are sent in fragments, and calls can be cancelled.
+const SINCE_FRAGMENTS: u16 = 16;
+/// The first link version in which a replica can be asked to fetch a new block from another replica.
+pub const SINCE_RELAYS: u16 = 16;
 
 /// A node's identity on the network: its ed25519 public key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
@@ -133,8 +140,33 @@ pub enum LinkError {
 /// Sends requests to peers.
 pub trait Network: Send + Sync {
     /// Sends `message` to `to` and waits for the reply. There is no timeout: the caller abandons the call by dropping
-    /// the future.
+    /// the future, which discards whatever has not been sent yet.
     fn call(&self, to: PeerId, lane: Lane, message: Message) -> Boxed<'static, Result<Message, LinkError>>;
+
+    /// Like [`Self::call`], but fails with [`LinkError::NotConnected`] unless the connection has at least this link
+    /// version.
+    fn call_since(
+        &self,
+        version: u16,
+        to: PeerId,
+        lane: Lane,
+        message: Message,
+    ) -> Boxed<'static, Result<Message, LinkError>> {
+        if self.version(to) < version {
+            return Box::pin(std::future::ready(Err(LinkError::NotConnected)));
+        }
+        self.call(to, lane, message)
+    }
+
+    /// The bytes that this node's calls to the peer have transferred on a lane. They never decrease.
+    fn progress(&self, _peer: PeerId, _lane: Lane) -> Progress {
+        Progress::default()
+    }
+
+    /// All traffic with the peer, and the measured rates.
+    fn traffic(&self, _peer: PeerId) -> Traffic {
+        Traffic::default()
+    }
 
     /// The estimated round-trip time of a small message to the peer, if it is known.
     fn round_trip(&self, to: PeerId) -> Option<Duration>;

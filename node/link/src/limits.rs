@@ -17,6 +17,10 @@ const CONTROL_MESSAGE_MAX_BYTES: usize = 1 << 20;
 /// head.
 const BULK_MESSAGE_MAX_BYTES: usize = 8 << 20;
 
+/// Messages up to this size overtake longer ones.
+const CONTROL_SHORT_MAX_BYTES: usize = 16 << 10;
+const BULK_SHORT_MAX_BYTES: usize = 256 << 10;
+
 /// The maximum number of requests in flight on one connection.
 const CONTROL_CALLS_MAX: u32 = 4096;
 const BULK_CALLS_MAX: u32 = 64;
@@ -37,6 +41,14 @@ impl Lane {
         match self {
             Lane::Control => CONTROL_MESSAGE_MAX_BYTES,
             Lane::Bulk => BULK_MESSAGE_MAX_BYTES,
+        }
+    }
+
+    /// Whether a message of this size is long, which means that shorter ones overtake it.
+    pub const fn is_long(self, bytes: usize) -> bool {
+        match self {
+            Lane::Control => bytes > CONTROL_SHORT_MAX_BYTES,
+            Lane::Bulk => bytes > BULK_SHORT_MAX_BYTES,
         }
     }
 

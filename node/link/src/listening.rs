@@ -133,7 +133,7 @@ async fn respond(shared: Arc<Shared>, socket: TcpStream, from: SocketAddr, permi
 
 async fn serve(shared: &Shared, peer: PeerId, entry: &Arc<IncomingConnection>, lane: Lane, stream: Stream) {
     let version = handshake::version(&stream);
-    let connection = Arc::new(shared.connection(lane, version, Side::Listener));
+    let connection = Arc::new(shared.connection(peer, lane, version, Side::Listener));
     let serving = Serving::new(Arc::clone(&connection), peer, version, Arc::clone(&shared.service));
     let close_reason = connection
         .run(stream, &serving, &entry.stop, shared.finish.cancelled())

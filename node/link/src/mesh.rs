@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use tokio::net::TcpListener;
@@ -11,13 +11,14 @@ use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use trellis_env::{Boxed, Env};
 
-use crate::connection::{Connection, Idling, Side};
+use crate::connection::{Connection, Idling, Remote, Side};
 use crate::handshake::Handshaker;
 use crate::joining::Host;
 use crate::limits::Timing;
 use crate::listening::{self, IncomingConnections};
 use crate::roster::{PeerStatus, Roster};
 use crate::tls::Credentials;
+use crate::traffic::{Meters, Progress, Traffic};
 use crate::{ClusterSecret, Identity, Lane, LinkError, Message, Network, PeerId, Service, VERSION, dialing, fanout};
 
 /// The configuration and dependencies of a [`Mesh`].
@@ -71,6 +72,8 @@ pub(crate) struct Shared {
     /// Closes all connections immediately.
     pub stop: CancellationToken,
     me: PeerId,
+    /// The meters of every authenticated peer that has been connected.
+    meters: RwLock<BTreeMap<PeerId, Arc<Meters>>>,
     is_large_cluster: Arc<AtomicBool>,
     misdirected: watch::Sender<Option<Misdirected>>,
 }
@@ -90,9 +93,20 @@ impl Shared {
     }
 
     /// Creates this node's side of a connection with a peer of this link version.
-    pub(crate) fn connection(&self, lane: Lane, version: u16, side: Side) -> Connection {
+    pub(crate) fn connection(&self, peer: PeerId, lane: Lane, version: u16, side: Side) -> Connection {
         let idling = Idling::new(version, side, &self.is_large_cluster);
-        Connection::new(self.env.clone(), lane, self.timing, idling)
+        let mut meters = self.meters.write().unwrap_or_else(PoisonError::into_inner);
+        let remote = Remote {
+            version,
+            is_called: side == Side::Dialer,
+            meters: Arc::clone(meters.entry(peer).or_default()),
+        };
+        Connection::new(self.env.clone(), lane, self.timing, idling, remote)
+    }
+
+    fn measure<T: Default>(&self, peer: PeerId, read: impl FnOnce(&Meters) -> T) -> T {
+        let meters = self.meters.read().unwrap_or_else(PoisonError::into_inner);
+        meters.get(&peer).map(|meters| read(meters)).unwrap_or_default()
     }
 }
 
@@ -126,6 +140,7 @@ impl Mesh {
             finish: stop.child_token(),
             stop,
             me: identity.peer_id(),
+            meters: RwLock::default(),
             is_large_cluster: Arc::default(),
             misdirected: watch::Sender::new(None),
         });
@@ -204,6 +219,16 @@ impl Drop for Mesh {
 
 impl Network for Mesh {
     fn call(&self, to: PeerId, lane: Lane, message: Message) -> Boxed<'static, Result<Message, LinkError>> {
+        self.call_since(0, to, lane, message)
+    }
+
+    fn call_since(
+        &self,
+        version: u16,
+        to: PeerId,
+        lane: Lane,
+        message: Message,
+    ) -> Boxed<'static, Result<Message, LinkError>> {
         if let Err(too_large) = check_size(lane, &message) {
             return Box::pin(std::future::ready(Err(too_large)));
         }
@@ -212,11 +237,20 @@ impl Network for Mesh {
         }
         if let Some(peer) = self.shared.roster.get(to) {
             match peer.calling(lane) {
-                Some(calling) => return Box::pin(calling.call(message)),
+                Some(calling) if calling.version >= version => return Box::pin(calling.call(message)),
+                Some(_) => {}
                 None => peer.demand(lane).notify_one(),
             }
         }
         Box::pin(std::future::ready(Err(LinkError::NotConnected)))
+    }
+
+    fn progress(&self, peer: PeerId, lane: Lane) -> Progress {
+        self.shared.measure(peer, |meters| meters.progress(lane))
+    }
+
+    fn traffic(&self, peer: PeerId) -> Traffic {
+        self.shared.measure(peer, Meters::traffic)
     }
 
     fn version(&self, to: PeerId) -> u16 {

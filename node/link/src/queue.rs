@@ -1,6 +1,9 @@
 //! The send queue of a connection.
 //!
 //! The queue needs no limit of its own, because every request and reply in it holds credit in the connection's window.
+//!
+//! Each batch has the short frames that are waiting, and then a limited share of the long ones, so neither kind starves
+//! the other.
 
 use std::collections::VecDeque;
 
@@ -10,7 +13,7 @@ use crate::frame::{Batch, Frame};
 use crate::limits::ServingPermit;
 use crate::sync::{Mutex, Notify};
 
-/// No further frame is added to a batch that has reached this size.
+/// No further short frame is added to a batch that has reached this size.
 const BATCH_FULL_BYTES: usize = 256 * 1024;
 
 /// Outgoing frames, with many producers and a single writer task.
@@ -20,11 +23,33 @@ pub(crate) struct Queue {
     wake: Notify,
 }
 
+/// How much of the long messages a batch may contain.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Share {
+    pub(crate) bytes: usize,
+    /// Whether the peer accepts fragments. Otherwise the last message of a batch may exceed the share.
+    pub(crate) can_fragment: bool,
+}
+
+/// How much of a message had been sent when it was withdrawn.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Sent {
+    Nothing,
+    Fragments,
+    /// The message is not in the queue.
+    Everything,
+}
+
+type Frames = VecDeque<(Frame, Option<ServingPermit>)>;
+
 /// The contents of a [`Queue`].
 #[derive(Default)]
 pub(crate) struct Pending {
-    pub frames: VecDeque<(Frame, Option<ServingPermit>)>,
-    /// Only the newest ping and the newest pong are kept. They are sent ahead of `frames`.
+    pub(crate) short: Frames,
+    pub(crate) long: Frames,
+    /// Whether fragments of the first long frame have been sent.
+    is_fragmented: bool,
+    /// Only the newest ping and the newest pong are kept. They are sent ahead of all other frames.
     pub(crate) ping: Option<u64>,
     pub(crate) pong: Option<u64>,
     phase: Phase,
@@ -37,6 +62,27 @@ enum Phase {
     /// The queued frames are written, and then the connection closes.
     Finishing,
     Closed,
+}
+
+impl Pending {
+    fn take_long(&mut self, batch: &mut Batch, share: Share) {
+        let start = batch.len();
+        while batch.len() - start < share.bytes {
+            let Some((mut frame, permit)) = self.long.pop_front() else {
+                break;
+            };
+            let fragment = share.can_fragment.then(|| frame.split_fragment(share.bytes)).flatten();
+            self.is_fragmented = fragment.is_some();
+            match fragment {
+                Some(fragment) => {
+                    batch.push(fragment);
+                    self.long.push_front((frame, permit));
+                }
+                None => batch.push(frame),
+            }
+        }
+        batch.long_bytes = batch.len() - start;
+    }
 }
 
 impl Queue {
@@ -52,23 +98,39 @@ impl Queue {
     }
 
     /// Waits for the next batch. Returns `None` once the queue is finished and empty, or closed.
-    pub(crate) async fn next(&self) -> Option<Batch> {
+    pub(crate) async fn next(&self, share: Share) -> Option<Batch> {
         while self.is_idle() {
             self.wake.notified().await;
         }
         // Tokio runs a woken task next. Without yielding, each frame would be written before other tasks can add
         // theirs.
         yield_now().await;
-        self.take()
+        self.take(share)
+    }
+
+    /// Removes what remains of the request or reply with this number.
+    pub(crate) fn withdraw(&self, number: u64) -> Sent {
+        let mut waiting = self.waiting.lock().expect("the lock is not poisoned");
+        let has_number = |frame: &Frame| frame.message().is_some_and(|(queued, _)| queued == number);
+        let position = |frames: &Frames| frames.iter().position(|(frame, _)| has_number(frame));
+        if let Some(index) = position(&waiting.long) {
+            waiting.long.remove(index);
+            let was_fragmented = index == 0 && std::mem::take(&mut waiting.is_fragmented);
+            return if was_fragmented { Sent::Fragments } else { Sent::Nothing };
+        }
+        match position(&waiting.short).and_then(|index| waiting.short.remove(index)) {
+            Some(_) => Sent::Nothing,
+            None => Sent::Everything,
+        }
     }
 
     fn is_idle(&self) -> bool {
         let waiting = self.waiting.lock().expect("the lock is not poisoned");
-        let is_empty = waiting.frames.is_empty() && waiting.ping.is_none() && waiting.pong.is_none();
-        is_empty && matches!(waiting.phase, Phase::Open)
+        let is_empty = waiting.short.is_empty() && waiting.long.is_empty();
+        is_empty && waiting.ping.is_none() && waiting.pong.is_none() && matches!(waiting.phase, Phase::Open)
     }
 
-    fn take(&self) -> Option<Batch> {
+    fn take(&self, share: Share) -> Option<Batch> {
         let mut waiting = self.waiting.lock().expect("the lock is not poisoned");
         let mut batch = Batch::default();
         if let Some(number) = waiting.ping.take() {
@@ -80,12 +142,14 @@ impl Queue {
         while batch.len() < BATCH_FULL_BYTES {
             // The permit is released before the frame is written, so the credit is available by the time the peer reads
             // the frame.
-            let Some((frame, _permit)) = waiting.frames.pop_front() else {
+            let Some((frame, _permit)) = waiting.short.pop_front() else {
                 break;
             };
             batch.push(frame);
         }
-        (batch.len() > 0).then(|| batch.seal())
+        waiting.take_long(&mut batch, share);
+        // The queue can be empty although it is open, because a frame was withdrawn after it had woken the writer.
+        (batch.len() > 0 || matches!(waiting.phase, Phase::Open)).then(|| batch.seal())
     }
 
     /// Makes the writer stop once the queue is empty.

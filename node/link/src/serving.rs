@@ -1,13 +1,14 @@
 //! The listening side of a connection, which passes requests to the node's service and sends the replies.
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Semaphore;
 
 use crate::connection::{Connection, Receive};
 use crate::frame::{Frame, Violation};
 use crate::limits::{Credit, ServingPermit};
-use crate::{Message, PeerId, Service};
+use crate::{Lane, Message, PeerId, Service};
 
 /// The incoming requests of one connection.
 pub(crate) struct Serving {
@@ -17,12 +18,25 @@ pub(crate) struct Serving {
     version: u16,
     service: Arc<dyn Service>,
     slots: Arc<Semaphore>,
+    /// `None` on the control lane, whose replies are too short to be worth cancelling.
+    awaited: Option<Arc<Awaited>>,
+}
+
+/// The numbers of the requests in progress that their callers have not cancelled.
+#[derive(Default)]
+struct Awaited(Mutex<BTreeSet<u64>>);
+
+impl Awaited {
+    fn lock(&self) -> MutexGuard<'_, BTreeSet<u64>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 impl Serving {
     pub(crate) fn new(connection: Arc<Connection>, peer: PeerId, version: u16, service: Arc<dyn Service>) -> Self {
         let slots = Arc::new(Semaphore::new(connection.lane.concurrency_max()));
         Self {
+            awaited: (connection.lane == Lane::Bulk).then(Arc::default),
             connection,
             peer,
             version,
@@ -36,15 +50,30 @@ impl Serving {
         self.slots.close();
     }
 
+    /// Replaces the reply to a request with a failure. The request itself is served to completion.
+    fn cancel(&self, number: u64) {
+        if let Some(awaited) = &self.awaited {
+            awaited.lock().remove(&number);
+        }
+        if self.connection.withdraw(number) {
+            self.connection.send(Frame::Failed { number }, None);
+        }
+    }
+
     fn serve(&self, number: u64, message: Message, credit: Credit) {
         let (slots, service, peer) = (Arc::clone(&self.slots), Arc::clone(&self.service), self.peer);
         let (connection, version) = (Arc::clone(&self.connection), self.version);
+        let awaited = self.awaited.clone();
+        if let Some(awaited) = &awaited {
+            awaited.lock().insert(number);
+        }
         let serving = async move {
             let Ok(slot) = slots.acquire_owned().await else {
                 return;
             };
             let mut guard = ReplyGuard {
                 connection,
+                awaited,
                 number,
                 permit: Some(ServingPermit {
                     _credit: credit,
@@ -70,7 +99,12 @@ impl Receive for Serving {
                 self.serve(number, message, credit);
                 Ok(())
             }
+            Frame::Cancel { number } => {
+                self.cancel(number);
+                Ok(())
+            }
             Frame::Reply { .. }
+            | Frame::Fragment { .. }
             | Frame::TooLarge { .. }
             | Frame::Failed { .. }
             | Frame::Ping { .. }
@@ -83,6 +117,7 @@ impl Receive for Serving {
 /// not leave the caller waiting.
 struct ReplyGuard {
     connection: Arc<Connection>,
+    awaited: Option<Arc<Awaited>>,
     number: u64,
     permit: Option<ServingPermit>,
 }
@@ -104,6 +139,12 @@ impl ReplyGuard {
 
     fn send(&mut self, frame: Frame) {
         if let Some(permit) = self.permit.take() {
+            let number = self.number;
+            let is_awaited = self
+                .awaited
+                .as_ref()
+                .is_none_or(|awaited| awaited.lock().remove(&number));
+            let frame = if is_awaited { frame } else { Frame::Failed { number } };
             self.connection.send(frame, Some(permit));
         }
     }

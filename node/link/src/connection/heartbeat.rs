@@ -23,6 +23,10 @@ use crate::fanout::until_tick;
 /// The mean interval between two pings on an idle connection.
 pub(crate) const IDLE_INTERVAL: Duration = Duration::from_secs(30);
 
+/// A connection may be silent for this many peer timeouts if the peer is still sending on its other connections. On a
+/// full or lossy link, TCP can wait for seconds before it retransmits.
+const STALL_FACTOR: u64 = 5;
+
 /// One end of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Side {
@@ -53,19 +57,23 @@ impl Idling {
 impl Connection {
     /// Pings until the peer is silent. It counts beats, not time, so that a stall of this node is not blamed on the peer.
     pub(super) async fn watch(&self) -> CloseReason {
-        let mut silent_beats = 0;
+        let (mut silent_beats, mut peer_silent_beats) = (0, 0);
         loop {
             let last_received_us = self.last_received_us.load(Ordering::Relaxed);
+            let peer_bytes = self.remote.meters.received.total_bytes();
             let number = self.now_us();
             self.queue.push(|waiting| waiting.ping = Some(number));
             self.env.clock.sleep(self.beat()).await;
             if self.last_received_us.load(Ordering::Relaxed) == last_received_us {
                 silent_beats += 1;
+                let is_peer_silent = self.remote.meters.received.total_bytes() == peer_bytes;
+                peer_silent_beats = if is_peer_silent { peer_silent_beats + 1 } else { 0 };
             } else {
-                silent_beats = 0;
+                (silent_beats, peer_silent_beats) = (0, 0);
                 self.wait_while_idle().await;
             }
-            if silent_beats >= self.timing.silent_beats_max() {
+            let beats_max = self.timing.silent_beats_max();
+            if peer_silent_beats >= beats_max || silent_beats >= beats_max.saturating_mul(STALL_FACTOR) {
                 return CloseReason::Silent(self.silence());
             }
         }
@@ -135,14 +143,20 @@ mod tests {
 
     fn connection(simulation: &Simulation, version: u16, side: Side, is_large: bool) -> Connection {
         let idling = Idling::new(version, side, &Arc::new(AtomicBool::new(is_large)));
-        Connection::new(simulation.node("node").env(), Lane::Control, Timing::default(), idling)
+        Connection::new(
+            simulation.node("node").env(),
+            Lane::Control,
+            Timing::default(),
+            idling,
+            Default::default(),
+        )
     }
 
     /// Responds to every batch for `duration`, and returns the number of batches.
     async fn respond(connection: &Connection, duration: Duration) -> u32 {
         let mut batches = 0;
         let responding = async {
-            while connection.queue.next().await.is_some() {
+            while connection.queue.next(connection.share()).await.is_some() {
                 batches += 1;
                 connection.env.clock.sleep(Duration::from_millis(5)).await;
                 connection.record_activity();

@@ -1,10 +1,11 @@
-//! A deterministic in-process network with delays, losses, duplicates, cuts and crashes.
+//! A deterministic in-process network with delays, limited bandwidth, losses, duplicates, cuts and crashes.
 //!
 //! Callers observe the same errors as with a mesh: a call to a peer that is known to be unreachable fails immediately,
 //! and a lost message causes [`LinkError::Lost`] only after the peer timeout. The network gives fewer guarantees than
 //! TCP, because the protocols must not rely on them: requests can be reordered, served twice, or delivered to a node
 //! after it has restarted.
 
+mod bandwidth;
 #[cfg(test)]
 mod tests;
 
@@ -17,7 +18,8 @@ use trellis_env::Boxed;
 use trellis_env::simulation::{SimulatedNode, Simulation};
 
 use crate::mesh::check_size;
-use crate::{Lane, LinkError, Message, Network, PeerId, Service};
+use crate::{Lane, LinkError, Message, Network, PeerId, Progress, Service, Traffic};
+use bandwidth::{Bandwidth, Leg};
 
 /// The faults that the network injects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -84,6 +86,7 @@ struct State {
     cuts: BTreeMap<Path, Duration>,
     /// The link versions of nodes that stand for older releases.
     versions: BTreeMap<PeerId, u16>,
+    bandwidth: Bandwidth,
 }
 
 /// A direction: the sender and the receiver.
@@ -105,6 +108,7 @@ impl SimulatedNetwork {
             lags: BTreeMap::new(),
             cuts: BTreeMap::new(),
             versions: BTreeMap::new(),
+            bandwidth: Bandwidth::default(),
         }));
         Self {
             simulation: simulation.clone(),
@@ -227,8 +231,16 @@ impl SimulatedNetwork {
     }
 
     /// Delivers a request to its peer, and the reply to the caller.
-    async fn carry(self, (from, to): Path, lane: Lane, message: Message) -> Result<Message, LinkError> {
-        self.travel((from, to)).await?;
+    async fn carry(
+        self,
+        (from, to): Path,
+        lane: Lane,
+        message: Message,
+        is_abandoned: &(dyn Fn() -> bool + Sync),
+    ) -> Result<Message, LinkError> {
+        let leg = |path, is_reply| Leg { path, lane, is_reply };
+        self.transmit(leg((from, to), false), message.size_bytes(), is_abandoned)
+            .await?;
         let reply = match self.attached(to) {
             Some(Attached { node, service }) => {
                 self.simulation
@@ -240,7 +252,8 @@ impl SimulatedNetwork {
             }
             None => Err(LinkError::Lost),
         };
-        self.travel((to, from)).await?;
+        let bytes = reply.as_ref().map_or(0, Message::size_bytes);
+        self.transmit(leg((to, from), true), bytes, is_abandoned).await?;
         let reply = reply?;
         self.simulation
             .record(("answer", from, to, lane, reply.head.as_ref(), reply.body.len()));
@@ -269,6 +282,14 @@ impl Network for Endpoint {
         })
     }
 
+    fn progress(&self, peer: PeerId, lane: Lane) -> Progress {
+        self.network.meters((self.me, peer)).progress(lane)
+    }
+
+    fn traffic(&self, peer: PeerId) -> Traffic {
+        self.network.meters((self.me, peer)).traffic()
+    }
+
     fn version(&self, to: PeerId) -> u16 {
         self.network.version_of(to)
     }
@@ -286,14 +307,15 @@ impl SimulatedNetwork {
         }
         let spawner = self.carrier.env().spawner;
         if self.simulation.chance(self.faults().duplicates_per_million) {
-            let duplicate = self.clone().carry(path, lane, message.clone());
-            spawner.spawn("twin", Box::pin(async move { drop(duplicate.await) }));
+            let (network, message) = (self.clone(), message.clone());
+            let duplicate = async move { drop(network.carry(path, lane, message, &|| false).await) };
+            spawner.spawn("twin", Box::pin(duplicate));
         }
         let (sender, receiver) = oneshot::channel();
-        let carrying = self.carry(path, lane, message);
         let task = async move {
             // The receiver is gone if the caller abandoned the call or crashed.
-            let _ = sender.send(carrying.await);
+            let reply = self.carry(path, lane, message, &|| sender.is_closed()).await;
+            let _ = sender.send(reply);
         };
         spawner.spawn("message", Box::pin(task));
         receiver.await.unwrap_or(Err(LinkError::Lost))

@@ -5,7 +5,12 @@ use std::sync::Arc;
 use tokio::task::JoinSet;
 
 use crate::frame::{Frame, HEADER_BYTES};
-use crate::queue::Queue;
+use crate::queue::{Queue, Sent, Share};
+
+const SHARE: Share = Share {
+    bytes: 1_000,
+    can_fragment: true,
+};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn tasks_that_are_ready_share_a_batch() {
@@ -14,9 +19,37 @@ async fn tasks_that_are_ready_share_a_batch() {
         let mut senders = JoinSet::new();
         for number in 0..8 {
             let (queue, frame) = (queue.clone(), Frame::Failed { number });
-            senders.spawn(async move { queue.push(|waiting| waiting.frames.push_back((frame, None))) });
+            senders.spawn(async move { queue.push(|waiting| waiting.short.push_back((frame, None))) });
         }
-        queue.next().await.map(|batch| batch.len())
+        queue.next(SHARE).await.map(|batch| batch.len())
     });
     assert_eq!(outer.join_all().await, [Some(8 * HEADER_BYTES)]);
+}
+
+fn request(number: u64, body_bytes: usize) -> Frame {
+    let message = super::message("", vec![0; body_bytes]);
+    Frame::Request { number, message }
+}
+
+#[tokio::test]
+async fn short_frames_pass_between_fragments_and_withdrawn_frames_are_not_sent() {
+    let queue = Queue::default();
+    queue.push(|waiting| {
+        waiting
+            .long
+            .extend([1, 2, 3].map(|number| (request(number, 2_500), None)))
+    });
+    let fragment = HEADER_BYTES + SHARE.bytes;
+    assert_eq!(queue.next(SHARE).await.unwrap().len(), fragment);
+    queue.push(|waiting| waiting.short.push_back((request(4, 10), None)));
+    assert_eq!(queue.next(SHARE).await.unwrap().len(), HEADER_BYTES + 10 + fragment);
+    let withdrawn = [2, 1, 4].map(|number| queue.withdraw(number));
+    assert_eq!(withdrawn, [Sent::Nothing, Sent::Fragments, Sent::Everything]);
+    let older_peer = Share {
+        can_fragment: false,
+        ..SHARE
+    };
+    assert_eq!(queue.next(older_peer).await.unwrap().len(), HEADER_BYTES + 2_500);
+    queue.finish();
+    assert!(queue.next(SHARE).await.is_none());
 }

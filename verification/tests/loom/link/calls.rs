@@ -9,9 +9,14 @@ use super::calling::Calling;
 use super::connection::{Connection, Receive};
 use super::frame::{Batch, Frame, HEADER_BYTES, Header};
 use super::limits::Window;
-use super::queue::Queue;
+use super::queue::{Queue, Share};
 use super::{Lane, LinkError, Message};
 use crate::{explore, spawn};
+
+const SHARE: Share = Share {
+    bytes: 1,
+    can_fragment: false,
+};
 
 /// Decodes a batch, as the peer would.
 fn frames(mut batch: Batch) -> Vec<Frame> {
@@ -35,7 +40,7 @@ fn frames_queued_before_finish_are_written_once() {
             let queue = queue.clone();
             spawn(move || {
                 let mut written = Vec::new();
-                while let Some(batch) = block_on(queue.next()) {
+                while let Some(batch) = block_on(queue.next(SHARE)) {
                     written.extend(frames(batch));
                 }
                 written
@@ -43,7 +48,7 @@ fn frames_queued_before_finish_are_written_once() {
         };
         let sent = [1, 2].map(|number| Frame::Failed { number });
         for frame in sent.clone() {
-            queue.push(|waiting| waiting.frames.push_back((frame, None)));
+            queue.push(|waiting| waiting.short.push_back((frame, None)));
         }
         queue.finish();
         assert_eq!(writer.join().unwrap(), sent);
@@ -66,7 +71,7 @@ fn every_call_gets_a_reply_or_a_connection_error() {
             spawn(move || block_on(calling.call(Message::default())))
         });
         // The peer replies to the first batch, and disconnects.
-        for frame in frames(block_on(calling.connection.queue.next()).unwrap()) {
+        for frame in frames(block_on(calling.connection.queue.next(SHARE)).unwrap()) {
             let Frame::Request { number, message } = frame else {
                 panic!("{frame:?}")
             };

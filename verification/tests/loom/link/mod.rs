@@ -35,7 +35,7 @@ pub(crate) mod connection {
     use super::Lane;
     use super::frame::{Frame, Violation};
     use super::limits::{ServingPermit, Window};
-    use super::queue::Queue;
+    use super::queue::{Queue, Sent};
 
     pub(crate) trait Receive {
         fn receive(&self, frame: Frame) -> Result<(), Violation>;
@@ -49,7 +49,11 @@ pub(crate) mod connection {
 
     impl Connection {
         pub(crate) fn send(&self, frame: Frame, permit: Option<ServingPermit>) {
-            self.queue.push(|waiting| waiting.frames.push_back((frame, permit)));
+            self.queue.push(|waiting| waiting.short.push_back((frame, permit)));
+        }
+
+        pub(crate) fn abandon(&self, number: u64) -> bool {
+            self.queue.withdraw(number) != Sent::Everything
         }
     }
 }

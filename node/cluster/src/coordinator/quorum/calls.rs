@@ -26,7 +26,7 @@ pub struct Calls {
     pub env: Env,
     pub me: NodeId,
     pub replica: Arc<Replica>,
-    network: Arc<dyn Network>,
+    pub(super) network: Arc<dyn Network>,
     /// The known nodes, whether or not they are in a layout.
     known_nodes: Arc<RwLock<BTreeMap<NodeId, PeerId>>>,
     resend_delay: Duration,

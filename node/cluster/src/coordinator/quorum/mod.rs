@@ -4,6 +4,7 @@ pub(crate) mod calls;
 pub(crate) mod contact;
 pub(crate) mod misses;
 pub(crate) mod poll;
+mod progress;
 pub mod recorded;
 pub(crate) mod replies;
 pub(crate) mod retry;

@@ -1,0 +1,43 @@
+//! Measures the rate at which a peer receives blocks.
+//!
+//! A write completes as soon as a buffer has room, which says little about the link. Each batch with block data is
+//! therefore followed by a ping, and counts as delivered when the pong arrives.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use crate::traffic::RateEstimate;
+
+/// The maximum number of batches that wait for a pong. Further ones are not measured.
+const UNCONFIRMED_MAX: usize = 4096;
+
+/// The batches that have been written, but whose pong has not arrived.
+#[derive(Default)]
+pub(super) struct Deliveries {
+    unconfirmed: VecDeque<Written>,
+}
+
+pub(super) struct Written {
+    pub(super) bytes: usize,
+    pub(super) started_at: Duration,
+    /// The number of the ping that follows the batch.
+    pub(super) ping: u64,
+}
+
+impl Deliveries {
+    pub(super) fn push(&mut self, written: Written) {
+        if self.unconfirmed.len() < UNCONFIRMED_MAX {
+            self.unconfirmed.push_back(written);
+        }
+    }
+
+    /// Records all batches that were written before the ping with this number.
+    pub(super) fn confirm(&mut self, pong: u64, now: Duration, rate: &mut RateEstimate) {
+        let confirmed = self.unconfirmed.partition_point(|written| written.ping <= pong);
+        let mut confirmed = self.unconfirmed.drain(..confirmed);
+        if let Some(first) = confirmed.next() {
+            let bytes = first.bytes + confirmed.map(|written| written.bytes).sum::<usize>();
+            rate.record(bytes, first.started_at, now);
+        }
+    }
+}
