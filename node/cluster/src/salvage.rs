@@ -33,10 +33,10 @@ use crate::common::item_keys::bucket_in;
 use crate::common::keyspace::{PREFIX_BYTES, PartitionEpoch, physical};
 use crate::common::row_names::{describe, describe_item};
 use crate::layouts::corrupt::is_knowledge;
+use crate::replica::cells::counters::COUNTED_AT;
 use crate::replica::cells::live_mut;
-use crate::replica::corrupt::register_of;
-use crate::replica::counters::COUNTED_AT;
 use crate::replica::items::tables::{ITEM_TABLES, item_of};
+use crate::replica::rows::corrupt::register_of;
 use crate::replica::versions::loaded::mark_of;
 use crate::wire::{CONTENT_ADDRESSING_FIELD, decode, encode, encode_settings, shard_map_in};
 

@@ -22,8 +22,8 @@ use crate::coordinator::routing::place::{Place, Spread, Target};
 use crate::coordinator::{Contention, Coordinator};
 use crate::health::absence::absent_nodes;
 use crate::inventory::corrupt::CorruptRows;
-use crate::replica::corrupt::{Corrupt, register_of};
 use crate::replica::items::tables::{ITEM_TABLES, item_of};
+use crate::replica::rows::corrupt::{Corrupt, register_of};
 
 /// The interval between two checks of the list, and its increase for each row that stays corrupt.
 const INTERVAL: Duration = Duration::from_secs(2);

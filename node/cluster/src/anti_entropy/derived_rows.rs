@@ -18,8 +18,8 @@ use trellis_spec::shard::ShardId;
 use crate::common::keyspace::{CellsError, PartitionEpoch};
 use crate::coordinator::Coordinator;
 use crate::coordinator::routing::place::{Spread, Target};
+use crate::replica::cells::summary::Span;
 use crate::replica::shards::row_of;
-use crate::replica::summary::Span;
 use crate::replica::versions::GATE_OP;
 use crate::wire::{shard_map_in, versioning_in};
 

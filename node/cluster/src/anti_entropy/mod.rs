@@ -34,7 +34,7 @@ use crate::inventory::due::Priority;
 use crate::inventory::evidence::{RepairState, assigned_partitions};
 use crate::inventory::workers::Worker;
 use crate::peers::trust::as_us;
-use crate::replica::local::StartedComparison;
+use crate::replica::rows::local::StartedComparison;
 use crate::transition::migration::{Interrupted, Migrator};
 
 /// The delay before a partition is checked again if it was not found to be in sync.

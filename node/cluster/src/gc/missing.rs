@@ -17,7 +17,7 @@ use trellis_spec::version::VersionId::Null;
 use crate::coordinator::Coordinator;
 use crate::coordinator::routing::place::Target;
 use crate::coordinator::rows::operations::ClusterError;
-use crate::replica::summary::Span;
+use crate::replica::cells::summary::Span;
 
 /// The number of references or recorded keys that are read at once.
 const PAGE_ROWS: usize = 256;

@@ -1,6 +1,6 @@
 //! The digest tree ([`Tree`]) of this node's copy of a partition. Nodes with the same data have the same tree.
 //!
-//! A tree is updated in the same step as a row ([`super::writer`]) or a block reference
+//! A tree is updated in the same step as a row ([`super::cells::writer`]) or a block reference
 //! ([`crate::blocks::references`]), so it is cheap to report and never stale. Rows and references are scanned once
 //! after a start to build it, and again in every scrub to verify that the disk still holds what was written.
 //!
@@ -24,9 +24,9 @@ use trellis_spec::row::{BlockName, RowKey, VersionId};
 use trellis_storage::{Position, Versioned};
 
 use super::Replica;
+use super::cells::totals::RowSum;
+use super::cells::writer::SCAN_STEP_ROWS;
 use super::fencing::{ReplicaError, RequestContext};
-use super::totals::RowSum;
-use super::writer::SCAN_STEP_ROWS;
 use crate::blocks::block_store::BlockStoreError;
 use crate::blocks::presence::{ScanDecision, ScanTotals};
 use crate::blocks::references::ReferenceTotals;

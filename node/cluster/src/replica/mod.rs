@@ -6,29 +6,17 @@
 
 pub mod blocks;
 pub mod cells;
-pub(crate) mod corrupt;
-pub mod counters;
 mod date;
 pub(crate) mod digest;
 pub(crate) mod fencing;
-pub(crate) mod floors;
 mod formats;
 pub mod items;
-pub(crate) mod local;
 mod partitions;
 mod payload;
-pub(crate) mod pull;
-pub(crate) mod reserve;
-pub(crate) mod scan;
-pub(crate) mod search;
+pub mod rows;
 mod service;
 pub mod shards;
-pub mod summary;
-pub mod tombstone_runs;
-pub mod totals;
-pub(crate) mod usage;
 pub(crate) mod versions;
-pub(crate) mod writer;
 
 pub use payload::Payload;
 pub use service::ReplicaService;
@@ -62,11 +50,12 @@ use crate::layouts::{Layouts, LayoutsError};
 use crate::peers::trust::PeerTrust;
 use crate::trace::Recorder;
 use cells::Cells;
+use cells::reserve;
+use cells::writer::{Mark, RowChange};
 use fencing::{ReplicaError, RequestContext};
-use floors::ActivePulls;
 use items::Items;
+use rows::floors::ActivePulls;
 use shards::ShardState;
-use writer::{Mark, RowChange};
 
 /// A reply, and the message body that accompanies it, such as a block.
 pub(crate) type ReplyWithBody = (CallReply, Bytes);

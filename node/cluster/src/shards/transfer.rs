@@ -27,7 +27,7 @@ use crate::common::amount::Amount;
 use crate::coordinator::Contention;
 use crate::coordinator::routing::place::Spread;
 use crate::coordinator::rows::operations::ClusterError;
-use crate::replica::counters::UsageCounters;
+use crate::replica::cells::counters::UsageCounters;
 use crate::replica::shards::sizes::row_size;
 use crate::wire::encode;
 

@@ -9,7 +9,7 @@ use trellis_storage::{Change, OpenError, Rows, RowsError, SpaceClass, has_other_
 use crate::common::keyspace::SCRUB;
 use crate::layouts;
 use crate::peers::clock;
-use crate::replica::counters::COUNTED_AT;
+use crate::replica::cells::counters::COUNTED_AT;
 
 /// The first layout of every cluster.
 const FIRST: LayoutVersion = LayoutVersion(1);

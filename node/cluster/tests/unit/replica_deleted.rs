@@ -1,10 +1,10 @@
-//! Tests of `replica::tombstone_runs`.
+//! Tests of `replica::rows::tombstone_runs`.
 
 use std::sync::Arc;
 
 use trellis_cluster::common::keyspace::PartitionEpoch;
 use trellis_cluster::replica::cells::Cells;
-use trellis_cluster::replica::tombstone_runs::CachedRun;
+use trellis_cluster::replica::rows::tombstone_runs::CachedRun;
 use trellis_env::simulation::Simulation;
 use trellis_spec::layout::Partition;
 use trellis_spec::listing::Tombstones;

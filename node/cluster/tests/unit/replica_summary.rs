@@ -1,7 +1,7 @@
-//! Tests of `replica::summary`.
+//! Tests of `replica::cells::summary`.
 
 use proptest::prelude::{any, prop_assert_eq, proptest};
-use trellis_cluster::replica::summary::{Listable, replaced};
+use trellis_cluster::replica::cells::summary::{Listable, replaced};
 use trellis_cluster::wire::DecodeError;
 use trellis_cluster::wire::encode;
 use trellis_spec::register::{Accepted, Cell, Content};

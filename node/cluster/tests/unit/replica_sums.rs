@@ -1,11 +1,11 @@
-//! Tests of `replica::totals`.
+//! Tests of `replica::cells::totals`.
 
 use std::sync::Arc;
 
 use trellis_cluster::common::keyspace::PartitionEpoch;
 use trellis_cluster::common::running_total::ScanProgress;
 use trellis_cluster::replica::cells::Cells;
-use trellis_cluster::replica::totals::RowSum;
+use trellis_cluster::replica::cells::totals::RowSum;
 use trellis_env::Env;
 use trellis_env::seeded::NodeRules;
 use trellis_env::simulation::Simulation;

@@ -15,7 +15,7 @@ use trellis_spec::trace::{
 
 use crate::common::recorded::{Recorded, recorder_for};
 use crate::coordinator::routing::place::{Place, Subject};
-use crate::replica::summary::{Listable, Span};
+use crate::replica::cells::summary::{Listable, Span};
 use crate::trace::Recorder;
 
 pub(crate) type RecordedElection<'a> = Recorded<'a, Election<Layout, NodeRules>, ElectionRun>;

@@ -20,7 +20,7 @@ use crate::coordinator::quorum::recorded;
 use crate::coordinator::routing::place::{Place, Spread, Target};
 use crate::coordinator::routing::route::is_redirection;
 use crate::coordinator::rows::operations::ClusterError;
-use crate::replica::summary::{Listable, Span, replaced};
+use crate::replica::cells::summary::{Listable, Span, replaced};
 
 /// The maximum number of tombstones that one round trip skips. A replica that has to read them takes about a second.
 const SKIPPED_MAX: u64 = 1 << 20;

@@ -23,8 +23,8 @@ use trellis_spec::usage::{Report, estimate, voters};
 use crate::coordinator::Coordinator;
 use crate::coordinator::quorum::calls::Calls;
 use crate::peers::trust::PeerTrust;
-use crate::replica::counters::UsageCounters;
-use crate::replica::usage::{MapVersions, UsageReports, UsageRequest};
+use crate::replica::cells::counters::UsageCounters;
+use crate::replica::rows::usage::{MapVersions, UsageReports, UsageRequest};
 use crate::wire::{decode, encode};
 
 /// The timeout for the replies of one round.

@@ -24,8 +24,8 @@ use crate::coordinator::routing::place::Spread;
 use crate::coordinator::routing::route::is_redirection;
 use crate::coordinator::rows::operations::ClusterError;
 use crate::coordinator::versions::{KeyCommand, KeyOptions, KeyOutcome, KeyTarget};
-use crate::replica::search::hit;
-use crate::replica::summary::summarize;
+use crate::replica::cells::summary::summarize;
+use crate::replica::rows::search::hit;
 use crate::replica::versions::convert::map_version;
 
 /// The number of keys that a listing reconciles concurrently.

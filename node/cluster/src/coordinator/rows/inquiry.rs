@@ -16,7 +16,7 @@ use trellis_spec::version::attempts::must_read_log;
 use super::operations::ClusterError;
 use crate::coordinator::routing::place::Target;
 use crate::coordinator::{AttemptResult, Contention, Coordinator};
-use crate::replica::summary::Span;
+use crate::replica::cells::summary::Span;
 
 impl Coordinator {
     /// Determines whether a version is dead. `owner` is the row that would refer to it, and `until_us` is the deadline

@@ -13,7 +13,7 @@ use crate::common::keyspace::PartitionEpoch;
 use crate::replica::Replica;
 use crate::replica::cells::Range;
 use crate::replica::fencing::{ReplicaError, RequestContext};
-use crate::replica::pull::CopyOutcome;
+use crate::replica::rows::pull::CopyOutcome;
 use crate::wire::encode;
 
 /// A response to `Fetch` ends before it exceeds this size, unless it has only one row.

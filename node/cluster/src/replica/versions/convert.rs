@@ -4,7 +4,7 @@ use trellis_spec::register::{Accepted, Cell, Reply, Request};
 use trellis_spec::row::{Object, Row};
 use trellis_spec::version::{Body, Snapshot, Version};
 
-use crate::replica::summary::replaced;
+use crate::replica::cells::summary::replaced;
 use crate::wire::object_row;
 
 /// The version in a row. An object that is not stored as a version is from before versioning was enabled.

@@ -17,7 +17,7 @@ use super::convert::{map_cell, row_of, version_of};
 use super::loaded::mark_of;
 use crate::common::keyspace::{CellsError, PartitionEpoch, physical};
 use crate::replica::Replica;
-use crate::replica::writer::{Mark, RowChange, Writer};
+use crate::replica::cells::writer::{Mark, RowChange, Writer};
 
 /// The other row that can hold the same inline body as this one, whose head is `held`.
 pub(in crate::replica) fn row_with_copy(row: &[u8], held: &Row) -> Option<RowKey> {

@@ -18,8 +18,8 @@ use super::loaded::{LoadedKey, after_version};
 use crate::common::keyspace::{CellsError, PREFIX_BYTES, PartitionEpoch, end_of, physical};
 use crate::replica::Replica;
 use crate::replica::cells::Range;
+use crate::replica::cells::summary::{Listable, summarize};
 use crate::replica::fencing::{ReplicaError, RequestContext};
-use crate::replica::summary::{Listable, summarize};
 use crate::wire::DecodeError;
 
 /// Encodes the lowest row key of a table that belongs to an object key or a later one.

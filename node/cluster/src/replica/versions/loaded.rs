@@ -19,7 +19,7 @@ use trellis_storage::{Position, RowsError};
 use super::convert::{map_cell, row_of, version_of};
 use crate::common::keyspace::{CellsError, PartitionEpoch, physical};
 use crate::replica::cells::Cells;
-use crate::replica::writer::RowChange;
+use crate::replica::cells::writer::RowChange;
 use crate::wire::DecodeError;
 
 /// The sizes of the first and of later steps of the search for the newest version.

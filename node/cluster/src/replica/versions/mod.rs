@@ -21,9 +21,10 @@ use trellis_spec::trace::Record;
 use trellis_spec::version::{Request, Response, RowId, Version, VersionId, Window};
 use trellis_storage::{Position, SpaceClass, Versioned};
 
+use super::Replica;
+use super::cells::reserve;
+use super::cells::writer::{Mark, RowChange, Writer};
 use super::fencing::{ReplicaError, RequestContext};
-use super::writer::{Mark, RowChange, Writer};
-use super::{Replica, reserve};
 use crate::common::keyspace::{CellsError, PartitionEpoch};
 use convert::{row_reply, version_request};
 use loaded::LoadedKey;

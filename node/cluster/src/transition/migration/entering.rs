@@ -16,7 +16,7 @@ use super::sharded::Shards;
 use super::{Everything, Interrupted, Migrator, PartitionSync, Scope};
 use crate::common::amount::Amount;
 use crate::coordinator::quorum::recorded;
-use crate::replica::pull::CopyOutcome;
+use crate::replica::rows::pull::CopyOutcome;
 
 /// The number of partitions that are opened concurrently. Each needs only a small message to a few nodes.
 const CONCURRENT_OPENS: usize = 256;

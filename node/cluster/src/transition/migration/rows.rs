@@ -23,7 +23,7 @@ use crate::coordinator::Contention;
 use crate::coordinator::quorum::recorded::{self, RecordedSync};
 use crate::coordinator::quorum::retry::Tries;
 use crate::replica::Payload;
-use crate::replica::pull::CopyOutcome;
+use crate::replica::rows::pull::CopyOutcome;
 
 type Step = SyncStep<RowKey, Row>;
 type SourceReply = (u32, NodeId, CallReply);

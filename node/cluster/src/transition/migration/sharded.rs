@@ -17,7 +17,7 @@ use trellis_spec::stamp::Stamp;
 use super::{Interrupted, PartitionSync, Scope};
 use crate::coordinator::Contention;
 use crate::coordinator::routing::place::Spread;
-use crate::replica::pull::CopyOutcome;
+use crate::replica::rows::pull::CopyOutcome;
 
 /// The information about shards that one sync has collected.
 #[derive(Default)]

@@ -9,7 +9,7 @@ use std::fmt::Debug;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use trellis_cluster::item_keys::{item_key, placement_of};
-use trellis_cluster::replica::counters::UsageCounters;
+use trellis_cluster::replica::cells::counters::UsageCounters;
 use trellis_cluster::replica::items::sums::Sums;
 use trellis_cluster::replica::items::tables::{StoredItem, StoredValue};
 use trellis_cluster::{SHARDS_FIELD, decode, encode};

@@ -10,10 +10,10 @@ use trellis_spec::causal::index::Totals;
 use trellis_spec::layout::{LayoutMark, Partition, View};
 use trellis_spec::row::BucketId;
 
-use super::Replica;
-use super::counters::UsageCounters;
-use super::fencing::{ReplicaError, RequestContext};
 use crate::common::keyspace::PartitionEpoch;
+use crate::replica::Replica;
+use crate::replica::cells::counters::UsageCounters;
+use crate::replica::fencing::{ReplicaError, RequestContext};
 use crate::wire::{decode, encode};
 
 /// A query for the usage of buckets, grouped by partition.
@@ -32,7 +32,7 @@ pub(crate) type MapVersions = BTreeMap<BucketId, u64>;
 
 impl Replica {
     /// Serves a peer's usage query. Returns `None` for any other message.
-    pub(super) async fn serve_usage(&self, message: &Message) -> Option<Message> {
+    pub(in crate::replica) async fn serve_usage(&self, message: &Message) -> Option<Message> {
         let request = decode(message.head.strip_prefix(&[USAGE])?);
         let (reports, versions) = match request {
             Ok(request) => self.report_usage(&request).await,

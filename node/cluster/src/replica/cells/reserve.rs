@@ -38,7 +38,7 @@ pub(crate) fn for_value(new: &Accepted<Row>, before: &Cell<Row>) -> SpaceClass {
 
 /// Whether a change creates the row of an object version. Copies in the current row and changes to existing versions
 /// may use the reserve, because reads and deletions depend on them.
-pub(super) fn adds_version(change: &RowChange) -> bool {
+pub(in crate::replica) fn adds_version(change: &RowChange) -> bool {
     let object = |cell: &Cell<Row>| Some(cell.accepted.as_ref()?.content.live()?.object()?.version);
     let after = object(&change.after);
     !change.key.starts_with(b"c") && after.is_some() && after != object(&change.before)

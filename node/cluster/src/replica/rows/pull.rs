@@ -16,14 +16,16 @@ use trellis_spec::stamp::Stamp;
 use trellis_spec::trace::{PageOf, Record};
 use trellis_storage::{Position, Versioned};
 
-use super::cells::Range;
-use super::fencing::{ReplicaError, RequestContext};
 use super::scan::Page;
-use super::writer::{Mark, RowChange};
-use super::{Replica, reserve, versions};
 use crate::blocks::block_store::BlockStoreError;
 use crate::blocks::presence::LocalReference;
 use crate::common::keyspace::PartitionEpoch;
+use crate::replica::Replica;
+use crate::replica::cells::Range;
+use crate::replica::cells::reserve;
+use crate::replica::cells::writer::{Mark, RowChange};
+use crate::replica::fencing::{ReplicaError, RequestContext};
+use crate::replica::versions;
 use crate::wire::encode;
 
 /// The number of rows or references that are examined before other tasks can run.
@@ -235,7 +237,7 @@ impl Replica {
         Ok((found, after))
     }
 
-    pub(super) fn pull_limit(&self, requested: u32) -> usize {
+    pub(in crate::replica) fn pull_limit(&self, requested: u32) -> usize {
         self.limits.scan_max_rows.min(requested as usize).max(1)
     }
 }

@@ -11,10 +11,10 @@ use trellis_spec::peer::CallReply;
 use trellis_spec::row::RowKey;
 use trellis_storage::Position;
 
-use super::Replica;
-use super::fencing::{ReplicaError, RequestContext};
-use super::writer::Writer;
 use crate::common::keyspace::{CellsError, PartitionEpoch};
+use crate::replica::Replica;
+use crate::replica::cells::writer::Writer;
+use crate::replica::fencing::{ReplicaError, RequestContext};
 
 /// The number of rows that are read in one step, under the lock of their partition.
 const STEP_ROWS: usize = 512;
@@ -23,7 +23,7 @@ const CACHED_MIN_ROWS: u64 = 64;
 
 /// The cached runs, by their first keys. They do not overlap.
 #[derive(Debug, Default)]
-pub(super) struct RunCache(BTreeMap<RowKey, CachedRun>);
+pub(in crate::replica) struct RunCache(BTreeMap<RowKey, CachedRun>);
 
 /// The tombstones before the key `end`, and the log position that must be durable before they are reported.
 #[derive(Debug, Default)]
@@ -35,7 +35,7 @@ pub struct CachedRun {
 
 impl RunCache {
     /// Invalidates the run that contains a row which was changed or removed.
-    pub(super) fn change(&mut self, key: &[u8]) {
+    pub(in crate::replica) fn change(&mut self, key: &[u8]) {
         if let Some(first) = self.around(key).cloned() {
             self.0.remove(&first);
         }
@@ -99,7 +99,7 @@ impl Writer<'_> {
 
 impl Replica {
     /// Summarises the tombstones at the start of a range, at most `limit` of them.
-    pub(super) async fn summarize_tombstones(
+    pub(in crate::replica) async fn summarize_tombstones(
         &self,
         at: RequestContext,
         from: RowKey,

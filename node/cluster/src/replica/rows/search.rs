@@ -14,10 +14,10 @@ use trellis_spec::row::{Address, Object, Row, RowKey, successor};
 use trellis_spec::search::{Chunker, Hit, Request, Response, is_boundary};
 use trellis_storage::Position;
 
-use super::Replica;
-use super::fencing::{ReplicaError, RequestContext};
-use super::summary::{StoredObject, read_object, summarize};
 use crate::common::keyspace::{CellsError, PartitionEpoch, end_of, physical};
+use crate::replica::Replica;
+use crate::replica::cells::summary::{StoredObject, read_object, summarize};
+use crate::replica::fencing::{ReplicaError, RequestContext};
 use crate::wire::{DecodeError, decode};
 
 /// A scan ends with the chunk in which it reaches this many rows, or this duration.
@@ -71,7 +71,11 @@ struct Candidate<'a> {
 
 impl Replica {
     /// The chunks of a range, from its start up to the first limit that the scan reaches.
-    pub(super) async fn search(&self, at: RequestContext, request: &Request) -> Result<CallReply, ReplicaError> {
+    pub(in crate::replica) async fn search(
+        &self,
+        at: RequestContext,
+        request: &Request,
+    ) -> Result<CallReply, ReplicaError> {
         let Ok(filter) = Filter::parse(&request.query) else {
             return Ok(CallReply::Failed);
         };

@@ -135,7 +135,9 @@ impl Listable for Summary {
 }
 
 /// Decodes an object's row without its body, and its headers as `H`. A delete marker is returned as a tombstone.
-pub(super) fn read_object<'a, H: Deserialize<'a>>(stored: &'a [u8]) -> Result<Cell<StoredObject<'a, H>>, DecodeError> {
+pub(in crate::replica) fn read_object<'a, H: Deserialize<'a>>(
+    stored: &'a [u8],
+) -> Result<Cell<StoredObject<'a, H>>, DecodeError> {
     let Cell { promised, accepted } = decode_in_place::<Cell<StoredRow<'a, H>>>(stored)?;
     let object = |mut held: Accepted<StoredRow<'a, H>>| {
         if let Content::Value(StoredRow::Version(version)) = &held.content
@@ -225,12 +227,12 @@ enum StoredBase<'a, H> {
 
 /// The prefix of a stored [`trellis_spec::row::Object`].
 #[derive(Deserialize)]
-pub(super) struct StoredObject<'a, H> {
+pub(in crate::replica) struct StoredObject<'a, H> {
     _version: VersionId,
-    pub(super) modified_ms: u64,
-    pub(super) size: u64,
-    pub(super) etag: &'a str,
-    pub(super) headers: H,
+    pub(in crate::replica) modified_ms: u64,
+    pub(in crate::replica) size: u64,
+    pub(in crate::replica) etag: &'a str,
+    pub(in crate::replica) headers: H,
 }
 
 /// The headers that a listing shows.

@@ -16,20 +16,20 @@ use trellis_spec::row::{BlockName, Row, RowKey, VersionedKey};
 use trellis_spec::stamp::Stamp;
 use trellis_storage::{Batch, Change, Position, SpaceClass, Versioned, corrupt_key};
 
-use super::cells::{Cells, has_separate_body, live_mut};
-use super::corrupt::Ceilings;
 use super::counters::EpochCounters;
-use super::items::tables::ITEM_TABLES;
-use super::shards::sizes::Sizes;
-use super::tombstone_runs::RunCache;
 use super::totals::{EpochTotals, RowSum};
-use super::versions::loaded::mark_of;
+use super::{Cells, has_separate_body, live_mut};
 use crate::common::keyspace::{CellsError, PartitionEpoch, end_of, physical};
 use crate::common::running_total::ScanProgress;
+use crate::replica::items::tables::ITEM_TABLES;
+use crate::replica::rows::corrupt::Ceilings;
+use crate::replica::rows::tombstone_runs::RunCache;
+use crate::replica::shards::sizes::Sizes;
+use crate::replica::versions::loaded::mark_of;
 use crate::wire::{encode, format_for};
 
 /// The number of rows in one step of a scan, which bounds the delay for clients.
-pub(super) const SCAN_STEP_ROWS: usize = 100;
+pub(in crate::replica) const SCAN_STEP_ROWS: usize = 100;
 
 /// The in-memory state of the epochs under one lock. Large values are boxed, because there is usually one epoch and a
 /// map node has space for eleven.
@@ -38,47 +38,47 @@ pub struct PartitionState {
     /// The running totals of the epochs whose scan has started.
     totals: BTreeMap<PartitionEpoch, Box<EpochTotals>>,
     /// The usage counters, loaded on demand; `None` for an epoch whose rows have not been counted.
-    pub(super) counted: BTreeMap<PartitionEpoch, Option<Box<EpochCounters>>>,
+    pub(in crate::replica) counted: BTreeMap<PartitionEpoch, Option<Box<EpochCounters>>>,
     /// The tombstones that listings skipped.
-    pub(super) tombstone_runs: BTreeMap<PartitionEpoch, RunCache>,
-    pub(super) ceilings: Ceilings,
+    pub(in crate::replica) tombstone_runs: BTreeMap<PartitionEpoch, RunCache>,
+    pub(in crate::replica) ceilings: Ceilings,
     /// The evidence for local reads.
-    pub(super) ledgers: BTreeMap<PartitionEpoch, Box<Ledger>>,
+    pub(in crate::replica) ledgers: BTreeMap<PartitionEpoch, Box<Ledger>>,
 }
 
 /// A row's key, and its state before and after a change.
 type Replaced<'a> = (&'a [u8], &'a Cell<Row>, &'a Cell<Row>);
 
 /// A change to one row of a versioned key.
-pub(super) struct RowChange {
-    pub(super) key: RowKey,
-    pub(super) before: Cell<Row>,
-    pub(super) after: Cell<Row>,
+pub(in crate::replica) struct RowChange {
+    pub(in crate::replica) key: RowKey,
+    pub(in crate::replica) before: Cell<Row>,
+    pub(in crate::replica) after: Cell<Row>,
 }
 
 impl RowChange {
-    pub(super) fn new(key: &[u8], before: Cell<Row>, after: Cell<Row>) -> Self {
+    pub(in crate::replica) fn new(key: &[u8], before: Cell<Row>, after: Cell<Row>) -> Self {
         let key = key.to_vec();
         RowChange { key, before, after }
     }
 }
 
-/// The new state of a versioned key's [mark](super::versions::loaded).
-pub(super) struct Mark<'a> {
-    pub(super) key: &'a VersionedKey,
-    pub(super) disagrees: bool,
+/// The new state of a versioned key's [mark](crate::replica::versions::loaded).
+pub(in crate::replica) struct Mark<'a> {
+    pub(in crate::replica) key: &'a VersionedKey,
+    pub(in crate::replica) disagrees: bool,
 }
 
 impl<'a> Mark<'a> {
-    pub(super) fn disagreeing(key: &'a VersionedKey) -> Self {
+    pub(in crate::replica) fn disagreeing(key: &'a VersionedKey) -> Self {
         Mark { key, disagrees: true }
     }
 }
 
 /// Exclusive access to the rows of a partition.
 pub struct Writer<'a> {
-    pub(super) cells: &'a Cells,
-    pub(super) state: RwLockWriteGuard<'a, PartitionState>,
+    pub(in crate::replica) cells: &'a Cells,
+    pub(in crate::replica) state: RwLockWriteGuard<'a, PartitionState>,
 }
 
 impl<'a> Writer<'a> {
@@ -101,7 +101,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Replaces several rows of a versioned key, and sets or removes its mark, in one batch.
-    pub(super) fn replace_all(
+    pub(in crate::replica) fn replace_all(
         &mut self,
         epoch: PartitionEpoch,
         mut changes: Vec<RowChange>,
@@ -208,7 +208,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Removes rows that have moved to another shard, without tombstones.
-    pub(super) fn remove(&mut self, epoch: PartitionEpoch, keys: &[RowKey]) -> Result<(), CellsError> {
+    pub(in crate::replica) fn remove(&mut self, epoch: PartitionEpoch, keys: &[RowKey]) -> Result<(), CellsError> {
         let (mut removed, mut changes, absent) = (Vec::with_capacity(keys.len()), Batch::new(), Cell::default());
         for key in keys {
             let (before, has_body) = match self.cells.load(epoch, key, Fetch::Head) {
@@ -238,7 +238,7 @@ impl<'a> Writer<'a> {
     }
 
     /// The sizes of the shards in an epoch; `None` before its rows were read.
-    pub(super) fn sizes(&self, epoch: PartitionEpoch) -> Option<Sizes> {
+    pub(in crate::replica) fn sizes(&self, epoch: PartitionEpoch) -> Option<Sizes> {
         self.state.totals.get(&epoch)?.sizes()
     }
 

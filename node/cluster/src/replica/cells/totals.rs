@@ -16,11 +16,11 @@ use trellis_spec::row::Row;
 use trellis_spec::tombstone::Periods;
 use trellis_storage::{Position, Versioned};
 
-use super::cells::Range;
+use super::Range;
 use super::counters::{self, BucketCounters};
-use super::shards::sizes::{self, Sizes};
 use crate::common::amount::Amount;
 use crate::common::running_total::{RunningTotal, ScanProgress};
+use crate::replica::shards::sizes::{self, Sizes};
 
 /// The digest tree and the size of a set of rows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -197,12 +197,12 @@ impl EpochTotals {
     }
 
     /// The usage counters of the buckets; `None` until the first scan has finished.
-    pub(super) fn counters(&self) -> Option<BucketCounters> {
+    pub(in crate::replica) fn counters(&self) -> Option<BucketCounters> {
         Some(self.0.total()?.value.counters.clone())
     }
 
     /// The sizes of the shards; `None` before the rows were read.
-    pub(super) fn sizes(&self) -> Option<Sizes> {
+    pub(in crate::replica) fn sizes(&self) -> Option<Sizes> {
         Some(self.0.total()?.value.sizes.clone())
     }
 

@@ -17,11 +17,11 @@ use trellis_spec::tombstone::{SyncActivity, floor_after_purge, may_purge, report
 use trellis_spec::trace::{Openness, PurgeContext, PurgedRow, RaisedFloor, Record, ReportStep};
 use trellis_storage::{Position, Versioned};
 
-use super::Replica;
-use super::fencing::{ReplicaError, RequestContext};
 use crate::common::keyspace::{CellsError, PartitionEpoch};
 use crate::layouts::LayoutSnapshot;
 use crate::peers::trust::PeerTrust;
+use crate::replica::Replica;
+use crate::replica::fencing::{ReplicaError, RequestContext};
 
 /// The maximum number of rows in one report or purge request.
 pub(crate) const REQUEST_MAX_ROWS: usize = 256;
@@ -75,7 +75,7 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl Replica {
     /// The purge watermark if the row is empty and the watermark is needed, and zero otherwise. A read needs it only
     /// for a trace, in which it distinguishes a purged row from a lost one.
-    pub(super) fn floor_under(
+    pub(in crate::replica) fn floor_under(
         &self,
         epoch: PartitionEpoch,
         key: &[u8],
@@ -100,13 +100,21 @@ impl Replica {
     }
 
     /// Whether this node serves the rows of a partition's epoch.
-    pub(super) fn is_open(&self, known: &LayoutSnapshot, epoch: PartitionEpoch) -> Result<bool, CellsError> {
+    pub(in crate::replica) fn is_open(
+        &self,
+        known: &LayoutSnapshot,
+        epoch: PartitionEpoch,
+    ) -> Result<bool, CellsError> {
         let Openness { synced, raised } = self.openness(known, epoch)?;
         Ok(is_open::<NodeRules>(epoch.entered, synced, raised))
     }
 
     /// The state that determines whether this node serves an epoch.
-    pub(super) fn openness(&self, known: &LayoutSnapshot, epoch: PartitionEpoch) -> Result<Openness, CellsError> {
+    pub(in crate::replica) fn openness(
+        &self,
+        known: &LayoutSnapshot,
+        epoch: PartitionEpoch,
+    ) -> Result<Openness, CellsError> {
         let PartitionEpoch { partition, entered } = epoch;
         let synced = known.synced(partition, known.peer.me);
         // Any stored watermark, even zero, was written by a sync after the node entered the partition.

@@ -19,11 +19,11 @@ use trellis_spec::row::{Blob, BlockName, Row, RowKey};
 use trellis_spec::stamp::Stamp;
 use trellis_storage::{Batch, Change, RowsError, SpaceClass, Versioned, corrupt_key};
 
-use super::Replica;
-use super::cells::{has_separate_body, live_mut};
-use super::versions::corrupt::row_with_copy;
-use super::writer::Writer;
 use crate::common::keyspace::{CellsError, PREFIX_BYTES, PartitionEpoch, epoch_of, physical};
+use crate::replica::Replica;
+use crate::replica::cells::writer::Writer;
+use crate::replica::cells::{has_separate_body, live_mut};
+use crate::replica::versions::corrupt::row_with_copy;
 use crate::wire::{decode, encode};
 
 /// A ceiling is this far above the stamp that raised it. It is well below the clock skew that replicas accept.
@@ -31,7 +31,7 @@ const HEADROOM_US: u64 = 500_000;
 
 /// What a replica keeps in memory about the ceilings of the partitions under one lock.
 #[derive(Debug, Default)]
-pub(super) struct Ceilings {
+pub(in crate::replica) struct Ceilings {
     current: BTreeMap<Partition, Stamp>,
     /// The ceiling at the time at which each corrupt row was found. Later writes to other rows do not raise it.
     frozen: BTreeMap<(PartitionEpoch, RowKey), Stamp>,
@@ -83,7 +83,7 @@ impl Writer<'_> {
 
     /// Adds a higher ceiling to the batch that stores `row`, if the row needs one. Returns it for
     /// [`Writer::stored_under`].
-    pub(super) fn raise_ceiling(
+    pub(in crate::replica) fn raise_ceiling(
         &mut self,
         partition: Partition,
         row: &Cell<Row>,
@@ -95,7 +95,7 @@ impl Writer<'_> {
     }
 
     /// Updates the in-memory ceilings after the batch of [`Writer::raise_ceiling`] was applied.
-    pub(super) fn stored_under(&mut self, epoch: PartitionEpoch, key: &[u8], raised: Option<Stamp>) {
+    pub(in crate::replica) fn stored_under(&mut self, epoch: PartitionEpoch, key: &[u8], raised: Option<Stamp>) {
         let Ceilings { current, frozen } = &mut self.state.ceilings;
         current.extend(raised.map(|raised| (epoch.partition, raised)));
         if !frozen.is_empty() {
@@ -104,7 +104,12 @@ impl Writer<'_> {
     }
 
     /// A stamp at or above everything that this corrupt row has promised or accepted.
-    pub(super) fn ceiling_of(&mut self, epoch: PartitionEpoch, key: &[u8], now_us: u64) -> Result<Stamp, CellsError> {
+    pub(in crate::replica) fn ceiling_of(
+        &mut self,
+        epoch: PartitionEpoch,
+        key: &[u8],
+        now_us: u64,
+    ) -> Result<Stamp, CellsError> {
         let ceiling = self.ceiling(epoch.partition)?.max(Stamp::new(now_us, 0));
         Ok(*self
             .state
@@ -115,7 +120,7 @@ impl Writer<'_> {
     }
 
     /// Cleans up after a corrupt head was replaced: its body is unknown, and so is its share in digests and usage.
-    pub(super) fn replaced_corrupt(&mut self, epoch: PartitionEpoch, key: &[u8]) -> Result<(), CellsError> {
+    pub(in crate::replica) fn replaced_corrupt(&mut self, epoch: PartitionEpoch, key: &[u8]) -> Result<(), CellsError> {
         self.distrust(epoch);
         if !has_separate_body(&self.cells.load(epoch, key, Fetch::Head)?.value) {
             let body = (physical(INLINE_BODIES, epoch, key), Change::Remove);
@@ -140,7 +145,7 @@ impl Replica {
     }
 
     /// Loads the part of a row that a request needs.
-    pub(super) fn load_for(
+    pub(in crate::replica) fn load_for(
         &self,
         epoch: PartitionEpoch,
         key: &[u8],
@@ -273,7 +278,7 @@ impl Replica {
 
     /// Lists the inline body of an object, version, annotation or part as corrupt if it does not match its digest. The
     /// same applies to the copy of a version in the current row. `held` is the value of the row `key`.
-    pub(super) fn verify_body(&self, partition: Partition, key: &[u8], held: &Accepted<Row>) {
+    pub(in crate::replica) fn verify_body(&self, partition: Partition, key: &[u8], held: &Accepted<Row>) {
         let is_data = matches!(key.first(), Some(b'a' | b'o' | b'p' | b'v'));
         let Some((epoch, row)) = self.epoch(partition).zip(held.content.live()).filter(|_| is_data) else {
             return;

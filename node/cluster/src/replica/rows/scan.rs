@@ -7,11 +7,11 @@ use trellis_spec::register::Cell;
 use trellis_spec::row::{Row, RowKey};
 use trellis_spec::trace::{FencingInput, PageOf, PageStep, Reading, Record, Shape};
 
-use super::Replica;
-use super::cells::Range;
-use super::fencing::{ReplicaError, RequestContext};
-use super::summary::Listable;
 use crate::common::keyspace::{CellsError, PartitionEpoch};
+use crate::replica::Replica;
+use crate::replica::cells::Range;
+use crate::replica::cells::summary::Listable;
+use crate::replica::fencing::{ReplicaError, RequestContext};
 use crate::trace::Recorder;
 
 /// A longer page is not recorded.
@@ -33,7 +33,7 @@ pub(crate) struct Page<'a, V = Row> {
 
 impl PageRecorder<'_> {
     /// Builds the record of a page, without the reply. Returns `None` if the page is too long to record.
-    pub(super) fn read<V: Shape>(
+    pub(in crate::replica) fn read<V: Shape>(
         &self,
         admitted: Admitted,
         shown: FencingInput,
@@ -50,7 +50,7 @@ impl PageRecorder<'_> {
     }
 
     /// Adds the record to the trace.
-    pub(super) fn record(&self, step: PageStep) {
+    pub(in crate::replica) fn record(&self, step: PageStep) {
         self.recorder.record(&Record::Page(step));
     }
 }

@@ -10,11 +10,11 @@ use trellis_spec::row::{Row, VersionedKey};
 use trellis_spec::version::{RowId, VersionId};
 use trellis_storage::{Position, Versioned};
 
-use super::Replica;
-use super::fencing::{ReplicaError, RequestContext};
-use super::versions::loaded::LoadedKey;
 use crate::common::keyspace::{CellsError, PartitionEpoch};
 use crate::inventory::due::Priority;
+use crate::replica::Replica;
+use crate::replica::fencing::{ReplicaError, RequestContext};
+use crate::replica::versions::loaded::LoadedKey;
 
 /// An anti-entropy comparison that the ledger knows to be in progress.
 pub(crate) struct StartedComparison {
@@ -31,7 +31,11 @@ struct LocalValue {
 }
 
 impl Replica {
-    pub(super) async fn serve_local(&self, at: RequestContext, request: Request) -> Result<CallReply, ReplicaError> {
+    pub(in crate::replica) async fn serve_local(
+        &self,
+        at: RequestContext,
+        request: Request,
+    ) -> Result<CallReply, ReplicaError> {
         match request {
             Request::Read {
                 key,

@@ -11,6 +11,12 @@
 //!
 //! Reads need no lock. Changes hold the lock of their partition (see [`Cells::lock`]).
 
+pub mod counters;
+pub(super) mod reserve;
+pub mod summary;
+pub mod totals;
+pub(crate) mod writer;
+
 use std::sync::Arc;
 
 use trellis_env::tags::table::{FLOORS, HEADS, INLINE_BODIES};
@@ -22,11 +28,11 @@ use trellis_spec::tombstone::Periods;
 use trellis_storage::{Position, Rows, Versioned};
 
 use super::items::tables::ITEM_TABLES;
-use super::summary::Listable;
-use super::writer::{PartitionState, Writer};
 use crate::common::keyspace::{CellsError, PREFIX_BYTES, PartitionEpoch, end_of, epoch_of, physical};
 use crate::common::running_total::{PartitionLocks, SharedGuard};
 use crate::wire::decode;
+use summary::Listable;
+use writer::{PartitionState, Writer};
 
 /// The rows of the node's partitions.
 pub struct Cells {

@@ -17,7 +17,7 @@ use trellis_spec::register::{Accepted, Cell};
 use trellis_spec::row::{BucketId, Row, UploadState, bucket_of};
 use trellis_storage::{Batch, Change, Position, Rows, RowsError, SpaceClass, Versioned};
 
-use super::cells::Cells;
+use super::Cells;
 use super::writer::Writer;
 use crate::common::keyspace::{CellsError, PREFIX_BYTES, PartitionEpoch, end_of, physical};
 use crate::wire::{decode, encode};
@@ -87,7 +87,7 @@ impl UsageCounters {
 }
 
 /// Applies the change of a row to its bucket's counters. Returns the new counters, or `None` if they are unchanged.
-pub(super) fn count(
+pub(in crate::replica) fn count(
     counters: &mut BucketCounters,
     key: &[u8],
     before: &Cell<Row>,
@@ -188,7 +188,7 @@ impl Writer<'_> {
     }
 
     /// Discards the counters of an epoch, so that its rows are counted again.
-    pub(super) fn discard_counters(&mut self, epoch: PartitionEpoch) -> Result<(), CellsError> {
+    pub(in crate::replica) fn discard_counters(&mut self, epoch: PartitionEpoch) -> Result<(), CellsError> {
         self.state.counted.remove(&epoch);
         self.distrust(epoch);
         // The mark comes first: without it, the other rows are ignored.
