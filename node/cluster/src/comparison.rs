@@ -79,7 +79,7 @@ pub(crate) async fn compare(coordinator: &Coordinator, place: &Place) -> Option<
         return Some(second);
     }
     // Old tombstones can also make digests differ when nothing is missing.
-    let scope = match replica.has_purged_during_comparison(place.partition) {
+    let scope = match replica.rows().has_purged_during_comparison(place.partition) {
         // Replicas purge one after another. A repair would restore the tombstones, and interrupt the purge.
         true => without_old_tombstones(coordinator),
         // Older releases include old tombstones only in the digests for a sync.

@@ -14,20 +14,18 @@ use crate::health::format::in_use;
 use crate::replica::Replica;
 use crate::wire::{decode, encode};
 
-impl Replica {
-    /// Serves a peer's query about events. Returns `None` for any other message.
-    pub(crate) fn serve_events(&self, message: &Message) -> Option<Message> {
-        let queries = decode::<Vec<EventQuery>>(message.head.strip_prefix(&[EVENTS])?);
-        let replies = match (queries, &self.events) {
-            (Ok(queries), None) => vec![OrderReply::Clear; queries.len()],
-            // A node whose row store has closed delivers no more events, so peers must not wait for it.
-            (Ok(queries), Some(events)) if self.cells.check().is_ok() => events.serve_peer(&queries),
-            (Ok(_) | Err(_), _) => Vec::new(),
-        };
-        Some(Message {
-            head: encode(&replies),
-            body: Bytes::new(),
-        })
+/// Serves a peer's query about events, given without its tag.
+pub(crate) fn serve_events(replica: &Replica, encoded: &[u8]) -> Message {
+    let queries = decode::<Vec<EventQuery>>(encoded);
+    let replies = match (queries, &replica.events) {
+        (Ok(queries), None) => vec![OrderReply::Clear; queries.len()],
+        // A node whose row store has closed delivers no more events, so peers must not wait for it.
+        (Ok(queries), Some(events)) if replica.cells.check().is_ok() => events.serve_peer(&queries),
+        (Ok(_) | Err(_), _) => Vec::new(),
+    };
+    Message {
+        head: encode(&replies),
+        body: Bytes::new(),
     }
 }
 

@@ -233,12 +233,16 @@ impl Layouts {
     }
 }
 
-impl Replica {
-    /// Serves a message about layouts. Returns `None` for any other message.
-    pub(crate) async fn serve_gossip(&self, message: &Message) -> Option<Message> {
-        let encoded = message.head.strip_prefix(&[GOSSIP])?;
+/// Serves the messages about layouts.
+pub(crate) struct LayoutServer<'a> {
+    pub replica: &'a Replica,
+}
+
+impl LayoutServer<'_> {
+    /// Serves a message about layouts, given without its tag.
+    pub(crate) async fn serve(&self, encoded: &[u8]) -> Message {
         let response = match decode::<LayoutRequest>(encoded) {
-            Ok(request) => self.serve_layout_request(request).await.unwrap_or_else(|error| {
+            Ok(request) => self.serve_request(request).await.unwrap_or_else(|error| {
                 tracing::error!(%error, "cannot apply a peer's layout message");
                 LayoutResponse::Nothing
             }),
@@ -247,14 +251,14 @@ impl Replica {
                 LayoutResponse::Nothing
             }
         };
-        Some(Message {
+        Message {
             head: encode(&response),
             body: Bytes::new(),
-        })
+        }
     }
 
-    pub async fn serve_layout_request(&self, request: LayoutRequest) -> Result<LayoutResponse, LayoutsError> {
-        let layouts = self.layouts();
+    async fn serve_request(&self, request: LayoutRequest) -> Result<LayoutResponse, LayoutsError> {
+        let layouts = self.replica.layouts();
         let response = match request {
             LayoutRequest::Gossip(remote) => {
                 layouts.apply_gossip_request(&remote)?;
@@ -267,13 +271,13 @@ impl Replica {
             }
             LayoutRequest::Elect(version, after, vote) => self.serve_election(version, after, &vote).await?,
             // A node whose row store has failed has no replicas to report on.
-            LayoutRequest::Evidence if self.cells().check().is_err() => LayoutResponse::Nothing,
+            LayoutRequest::Evidence if self.replica.cells().check().is_err() => LayoutResponse::Nothing,
             LayoutRequest::Evidence => {
-                self.spot_check_blocks().await;
+                self.replica.digests().spot_check_blocks().await;
                 LayoutResponse::Evidence(ReplicaReport {
-                    is_old_copy: self.standing().is_some_and(PeerTrust::is_stale),
-                    disk_away: self.block_store().has_unavailable_disk(),
-                    ..self.repairs().evidence(&self.env, &layouts.now())
+                    is_old_copy: self.replica.standing().is_some_and(PeerTrust::is_stale),
+                    disk_away: self.replica.block_store().has_unavailable_disk(),
+                    ..self.replica.repairs().evidence(&self.replica.env, &layouts.now())
                 })
             }
         };
@@ -289,7 +293,7 @@ impl Replica {
         after: LayoutMark,
         request: &Request<Layout>,
     ) -> Result<LayoutResponse, LayoutsError> {
-        let (layouts, known) = (self.layouts(), self.layouts().now());
+        let (layouts, known) = (self.replica.layouts(), self.replica.layouts().now());
         if version == known.newest().next() && after != known.mark() {
             return Ok(LayoutResponse::Gossip(Gossip::summary(&known)));
         }
@@ -302,7 +306,7 @@ impl Replica {
                 remote.delta_for_sender(&known, layouts.next_turn()),
             ));
         }
-        let is_trusted = match self.standing() {
+        let is_trusted = match self.replica.standing() {
             Some(standing) => standing.is_accepted().await && !standing.is_refused(),
             None => true,
         };
@@ -317,8 +321,8 @@ impl Replica {
             return Ok(LayoutResponse::Nothing);
         }
         let (reply, position) = layouts.serve_election(version, request)?;
-        self.cells().durable(position).await.map_err(|_| closed())?;
-        if let Some(recorder) = self.recorder() {
+        self.replica.cells().durable(position).await.map_err(|_| closed())?;
+        if let Some(recorder) = self.replica.recorder() {
             recorder.durable(position);
         }
         Ok(LayoutResponse::Elector(reply))
@@ -380,7 +384,8 @@ impl Calls {
     #[boxed]
     pub(crate) async fn send_layout_request(&self, node: NodeId, request: &LayoutRequest) -> Option<LayoutResponse> {
         if node == self.me {
-            return self.replica.serve_layout_request(request.clone()).await.ok();
+            let server = LayoutServer { replica: &self.replica };
+            return server.serve_request(request.clone()).await.ok();
         }
         // A crash must not undo knowledge that has been sent.
         self.layouts().durable().await.ok()?;

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use trellis_cluster::folder::NodeName;
-use trellis_cluster::{INTERVAL_MS, INTERVALS, Sample, TrafficReply, traffic_of_peers};
+use trellis_cluster::{INTERVAL_MS, INTERVALS, NodeHistory, Sample, TrafficReply, traffic_of_peers};
 
 use crate::status::context::AdminContext;
 
@@ -88,7 +88,7 @@ pub(super) async fn show(context: &AdminContext) -> Traffic {
     let coordinator = context.coordinator();
     // The time is read first, because a slow peer must not make the last interval appear longer than its samples.
     let end_ms = context.now_ms();
-    let own = TrafficReply::History(coordinator.replica.traffic_history());
+    let own = TrafficReply::History(NodeHistory::of(&coordinator.replica));
     let peers = traffic_of_peers(coordinator).await.into_iter();
     let peers = peers.map(|(member, reply)| (NodeName::of(&member).to_string(), reply));
     combine(end_ms, [(context.name().to_string(), own)].into_iter().chain(peers))

@@ -56,7 +56,11 @@ pub(super) async fn repair_all(coordinator: &Coordinator) -> u64 {
     };
     loop {
         // A store that cannot be read has failed, and reports that itself.
-        let Ok(keys) = coordinator.replica.corrupt_keys(after.as_deref(), PAGE_KEYS) else {
+        let Ok(keys) = coordinator
+            .replica
+            .row_repair()
+            .corrupt_keys(after.as_deref(), PAGE_KEYS)
+        else {
             return 0;
         };
         let mut remaining = Vec::new();
@@ -90,7 +94,7 @@ pub(super) async fn repair_all(coordinator: &Coordinator) -> u64 {
 /// Returns the state of the row after the attempt.
 async fn repair(coordinator: &Coordinator, stored: &[u8]) -> Result<Corrupt, CellsError> {
     let replica = &coordinator.replica;
-    let found = replica.examine(stored)?;
+    let found = replica.row_repair().examine(stored)?;
     let (epoch, key, above) = match &found {
         Corrupt::Resolved => return Ok(found),
         Corrupt::Other => {
@@ -98,15 +102,15 @@ async fn repair(coordinator: &Coordinator, stored: &[u8]) -> Result<Corrupt, Cel
                 return Ok(found);
             };
             references::restore(coordinator, partition, block, version).await?;
-            return replica.examine(stored);
+            return replica.row_repair().examine(stored);
         }
         // Settling could spread the altered body.
         Corrupt::Altered(epoch, key) => {
-            if !replica.restore_body_locally(*epoch, key)? {
+            if !replica.row_repair().restore_body_locally(*epoch, key)? {
                 let place = coordinator.place_of(epoch.partition, Spread::Majorities);
                 restore_body(coordinator, &place, *epoch, key).await?;
             }
-            return replica.examine(stored);
+            return replica.row_repair().examine(stored);
         }
         Corrupt::Body(epoch, key, held) => (*epoch, key, held.ballot),
         // The substitute promises the next microsecond.
@@ -114,19 +118,20 @@ async fn repair(coordinator: &Coordinator, stored: &[u8]) -> Result<Corrupt, Cel
     };
     if let Some(shard) = derived_rows::shard_of(key) {
         derived_rows::restore(coordinator, epoch, key, shard).await?;
-        return replica.examine(stored);
+        return replica.row_repair().examine(stored);
     }
     let place = coordinator.place_of(epoch.partition, Spread::Majorities);
     let is_restored = matches!(found, Corrupt::Body(..))
-        && (replica.restore_body_locally(epoch, key)? || restore_body(coordinator, &place, epoch, key).await?);
+        && (replica.row_repair().restore_body_locally(epoch, key)?
+            || restore_body(coordinator, &place, epoch, key).await?);
     if replica.is_sole_replica(epoch.partition) {
-        replica.restore_version(epoch, key, above)?;
-        replica.reset_current_row(epoch, key, above)?;
+        replica.versions().restore_version(epoch, key, above)?;
+        replica.versions().reset_current_row(epoch, key, above)?;
     } else if !is_restored {
         let (place, key) = coordinator.place_stored(epoch.partition, key, Spread::Majorities);
         coordinator.settle(place, &key, above, Contention::Expected).await;
     }
-    let after = replica.examine(stored)?;
+    let after = replica.row_repair().examine(stored)?;
     if matches!(after, Corrupt::Resolved) {
         tracing::info!(key = %stored.escape_ascii(), "a corrupt row was repaired");
     }
@@ -147,7 +152,7 @@ async fn restore_body(
     let timeout = Duration::from_millis(coordinator.limits.request_deadline_ms);
     for node in others {
         if let Some(offered) = coordinator.fetch_stored(place, node, key, timeout).await
-            && coordinator.replica.restore_body(epoch, key, &offered)?
+            && coordinator.replica.row_repair().restore_body(epoch, key, &offered)?
         {
             return Ok(true);
         }

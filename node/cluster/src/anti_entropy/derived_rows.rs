@@ -53,7 +53,7 @@ pub(super) async fn restore<'a>(
         let copy = coordinator.fetch_stored(&place, node, row, timeout).await;
         newest = derived::newest::<_, NodeRules>(newest, copy);
     }
-    coordinator.replica.restore_derived(epoch, row, newest)
+    coordinator.replica.row_repair().restore_derived(epoch, row, newest)
 }
 
 /// The row of the bucket that a shard belongs to, according to a quorum.

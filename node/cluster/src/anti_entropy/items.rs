@@ -22,6 +22,7 @@ pub(super) async fn audit(coordinator: &Coordinator, partition: Partition) -> Re
     loop {
         let audited = coordinator
             .replica
+            .items()
             .audit_items(context(coordinator, partition), is_first)?;
         found_damage |= audited.found_damage || !audited.incomplete.is_empty();
         for key in &audited.incomplete {
@@ -47,7 +48,7 @@ pub(super) async fn repair_row(coordinator: &Coordinator, stored: &[u8], audited
     let partition = epoch.partition;
     let repaired = match (table, split_value_key(stored)) {
         (ITEM_VALUES, Some((key, _))) => restore_values(coordinator, partition, &key.to_vec()).await,
-        (ITEM_VECTORS, _) => replica.restore_vector(context(coordinator, partition), stored),
+        (ITEM_VECTORS, _) => replica.items().restore_vector(context(coordinator, partition), stored),
         _ if audited.insert(partition) => audit(coordinator, partition).await.map(drop),
         _ => Ok(()),
     };
@@ -63,7 +64,10 @@ async fn restore_values(coordinator: &Coordinator, partition: Partition, key: &R
     let Ok(siblings) = ItemClient::new(coordinator).read(key).await else {
         return Ok(());
     };
-    (coordinator.replica).restore_values(context(coordinator, partition), key, siblings.values().to_vec())
+    coordinator
+        .replica
+        .items()
+        .restore_values(context(coordinator, partition), key, siblings.values().to_vec())
 }
 
 fn context(coordinator: &Coordinator, partition: Partition) -> RequestContext {

@@ -29,6 +29,7 @@ use crate::comparison::{Difference, compare, newest_fences};
 use crate::coordinator::Coordinator;
 use crate::coordinator::routing::place::{Place, Spread};
 use crate::health::misses::report_missed_writes;
+use crate::health::missing_blocks::leaves_without_data;
 use crate::inventory::copies::SyncCheck;
 use crate::inventory::due::Priority;
 use crate::inventory::evidence::{RepairState, assigned_partitions};
@@ -226,7 +227,7 @@ impl Repairer {
         if place.view.lo < place.view.hi {
             return None;
         }
-        let started = self.coordinator.replica.start_comparison(partition);
+        let started = self.coordinator.replica.rows().start_comparison(partition);
         let difference = compare(&self.coordinator, &place).await?;
         let mut doubtful = difference.doubtful;
         // Read before the repair, which can be slow: a disk scan during the repair is not part of this comparison.
@@ -275,7 +276,7 @@ impl Repairer {
         };
         if let Some(newest) = newest {
             let replica = &self.coordinator.replica;
-            replica.finish_comparison(&started, difference.doubtful, &newest);
+            replica.rows().finish_comparison(&started, difference.doubtful, &newest);
         }
     }
 
@@ -286,7 +287,7 @@ impl Repairer {
             return;
         }
         // If the references cannot be read, the next comparison updates the leaves.
-        if let Ok(missing) = replica.leaves_without_data(partition, &Extent::Leaves(*leaves)).await {
+        if let Ok(missing) = leaves_without_data(replica, partition, &Extent::Leaves(*leaves)).await {
             self.repairs().copies.record_missing_leaves(partition, missing);
         }
     }

@@ -102,7 +102,7 @@ impl Scrubber {
 
     /// The delay until the first pass after a start. It is zero if a pass was interrupted or none has finished yet.
     fn due_in(&self, delay: Duration) -> Duration {
-        let log = self.coordinator.replica.scrub_log();
+        let log = ScrubLog::load(&self.coordinator.replica);
         let read_since_us = log.all_read_since_us.unwrap_or(0);
         self.repairs().scrubbed_us.store(read_since_us, Ordering::Relaxed);
         match (log.pass, log.last_ended_us) {
@@ -136,7 +136,7 @@ impl Scrubber {
                         // The other partitions are in the same failed store.
                         CellsError::Rows(_) if !error.is_corrupt() => return,
                         CellsError::Rows(_) | CellsError::Damaged(_) | CellsError::NoBody => {
-                            replica.distrust(partition)
+                            replica.digests().distrust(partition)
                         }
                     }
                 }
@@ -147,7 +147,7 @@ impl Scrubber {
     async fn read_rows_of(&self, partition: Partition) -> Result<ScanProgress, CellsError> {
         let replica = &self.coordinator.replica;
         loop {
-            match replica.advance_scan(partition)? {
+            match replica.digests().advance_scan(partition)? {
                 ScanProgress::More => replica.sleep(BETWEEN_STEPS).await,
                 read @ (ScanProgress::Finished | ScanProgress::Mismatch) => return Ok(read),
             }
@@ -180,7 +180,7 @@ impl Scrubber {
         if speed == Speed::Full {
             self.read_rows().await;
         }
-        let mut log = replica.scrub_log();
+        let mut log = ScrubLog::load(replica);
         let mut progress = log.pass.filter(|_| speed == Speed::Throttled).unwrap_or(PassProgress {
             began_us: env.clock.wall_us(),
             after: None,
@@ -198,11 +198,9 @@ impl Scrubber {
             log.all_read_since_us = Some(progress.began_us);
             self.repairs().scrubbed_us.store(progress.began_us, Ordering::Relaxed);
         }
-        replica.store_scrub_log(&ScrubLog {
-            pass: None,
-            last_ended_us: Some(env.clock.wall_us()),
-            ..log
-        });
+        log.pass = None;
+        log.last_ended_us = Some(env.clock.wall_us());
+        log.store(replica);
         workers.end(env, Worker::Scrub);
         tracing::info!(unread = progress.unread, "scrub finished");
         Ok(())
@@ -257,7 +255,7 @@ impl Scrubber {
                 Some(_) | None => break,
             }
             log.pass = Some(*progress);
-            self.coordinator.replica.store_scrub_log(log);
+            log.store(&self.coordinator.replica);
         }
         if let Some(error) = list_error {
             tracing::error!(%error, "some blocks could not be listed; the others were read");

@@ -30,20 +30,20 @@ pub struct PassProgress {
     pub(super) unread: u64,
 }
 
-impl Replica {
+impl ScrubLog {
     /// The stored progress. If it cannot be read, the default is returned, which starts a new pass.
-    pub fn scrub_log(&self) -> ScrubLog {
+    pub fn load(replica: &Replica) -> ScrubLog {
         let read = || -> Result<Option<ScrubLog>, CellsError> {
-            let row = self.cells().rows.get(SCRUB)?.value;
+            let row = replica.cells().rows.get(SCRUB)?.value;
             Ok(row.map(|row| decode(&row)).transpose()?)
         };
         read().ok().flatten().unwrap_or_default()
     }
 
     /// Stores the progress without a sync. After a crash, some blocks may therefore be read twice.
-    pub(super) fn store_scrub_log(&self, log: &ScrubLog) {
-        let batch = vec![(Bytes::from_static(SCRUB), Change::Put(encode(log)))];
-        if let Err(error) = self.cells().rows.apply_within(batch, SpaceClass::Upkeep) {
+    pub(super) fn store(&self, replica: &Replica) {
+        let batch = vec![(Bytes::from_static(SCRUB), Change::Put(encode(self)))];
+        if let Err(error) = replica.cells().rows.apply_within(batch, SpaceClass::Upkeep) {
             tracing::warn!(%error, "cannot persist scrub progress; the scrub will start over after a restart");
         }
     }

@@ -40,7 +40,7 @@ pub(super) async fn collect(
     let mut from = Vec::new();
     loop {
         let at = coordinator.place_of(partition, Spread::Majorities).sync_context();
-        let swept = replica.sweep_items(at, &from, before_ms)?;
+        let swept = replica.items().sweep_items(at, &from, before_ms)?;
         for keys in swept.gated.chunk_by(|a, b| bucket_in(a) == bucket_in(b)) {
             let bucket = Target::of(Address::bucket(bucket_in(&keys[0])));
             if let Some(bucket) = coordinator
@@ -49,7 +49,7 @@ pub(super) async fn collect(
                 .live()
                 .and_then(Row::bucket)
             {
-                replica.discard_items(at, keys, &bucket.state)?;
+                replica.items().discard_items(at, keys, &bucket.state)?;
             }
         }
         let purges = stream::iter(swept.deleted).map(|key| async move { client.purge(&key, before_ms).await });
@@ -57,7 +57,7 @@ pub(super) async fn collect(
         *purged += outcomes.iter().filter(|is_purged| **is_purged).count() as u64;
         if outcomes.contains(&false) {
             // This replica may have missed the purge, which adds no dot to any vector.
-            replica.set_items_need_sync(at, true)?;
+            replica.items().set_items_need_sync(at, true)?;
         }
         match swept.next {
             Some(next) => from = next,

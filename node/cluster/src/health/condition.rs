@@ -85,48 +85,57 @@ impl ConditionReply {
     }
 }
 
-impl Replica {
-    /// The reply to a message, if it is an [`Inquiry`].
-    pub(crate) async fn serve_inquiry(&self, message: &Message) -> Option<Message> {
-        let request = message.head.strip_prefix(&[CONDITION])?;
+/// Serves the [inquiries](Inquiry) about this node.
+pub(crate) struct StatusServer<'a> {
+    pub replica: &'a Replica,
+}
+
+impl StatusServer<'_> {
+    /// Serves an inquiry, given without its tag.
+    pub(crate) async fn serve(&self, request: &[u8]) -> Message {
         // An unknown inquiry from a later version is treated as a query for the condition.
         let inquiry = serde_json::from_slice(request).unwrap_or(Inquiry::Condition);
-        Some(match inquiry {
+        match inquiry {
             Inquiry::Lost(from) => self.lost_page(from),
             Inquiry::MissingKeys(after) => self.missing_keys_page(after.as_ref()),
             Inquiry::Traffic => self.traffic_reply(),
             Inquiry::Condition | Inquiry::Missed(_) => encode_status(&self.handle_inquiry(inquiry).await),
-        })
+        }
     }
 
     async fn handle_inquiry(&self, inquiry: Inquiry) -> Condition {
         if let Inquiry::Missed(partitions) = inquiry {
-            self.repairs().missed(&partitions);
+            self.replica.repairs().missed(&partitions);
         }
-        let disks = match &self.disks {
+        let disks = match &self.replica.disks {
             Some(probe) => probe().await,
             None => Vec::new(),
         };
         Condition {
             uncompared: self
+                .replica
                 .repairs()
                 .copies
-                .uncompared(&assigned_partitions(&self.layouts().now())),
-            without_room: self.repairs().copies.without_room(),
-            closed: self.cells().check().err().map(|error| error.to_string()),
+                .uncompared(&assigned_partitions(&self.replica.layouts().now())),
+            without_room: self.replica.repairs().copies.without_room(),
+            closed: self.replica.cells().check().err().map(|error| error.to_string()),
             disks,
             reads_format: Some(FOLDER_FORMAT),
-            folder_format: Some(self.rows_format()),
-            work: self.repairs().workers.long_runs(&self.env),
+            folder_format: Some(self.replica.rows_format()),
+            work: self.replica.repairs().workers.long_runs(&self.replica.env),
         }
     }
 }
 
 impl Calls {
+    pub(super) fn own_status(&self) -> StatusServer<'_> {
+        StatusServer { replica: &self.replica }
+    }
+
     /// Sends an inquiry to a node, without retries.
     pub async fn inquire(&self, node: NodeId, inquiry: &Inquiry) -> ConditionReply {
         if node == self.me {
-            return ConditionReply::Condition(self.replica.handle_inquiry(inquiry.clone()).await);
+            return ConditionReply::Condition(self.own_status().handle_inquiry(inquiry.clone()).await);
         }
         if !self.supports_condition(node) {
             return ConditionReply::Unknown;

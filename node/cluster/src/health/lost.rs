@@ -19,12 +19,11 @@ use trellis_spec::quorum::NodeId;
 use trellis_spec::register::Fetch;
 use trellis_spec::row::{Address, BlockReference, NeededBy, Part, Placement, Row, UploadId, UploadState, VersionId};
 
-use super::condition::{Inquiry, decode_status, encode_status};
+use super::condition::{Inquiry, StatusServer, decode_status, encode_status};
 use crate::coordinator::Coordinator;
 use crate::coordinator::quorum::calls::Calls;
 use crate::coordinator::routing::place::Target;
 use crate::coordinator::rows::operations::ClusterError;
-use crate::replica::Replica;
 use crate::wire::{decode, encode};
 
 /// The size limit of the references in one message. The last reference may exceed it.
@@ -79,10 +78,10 @@ struct PageHead {
     next: Option<u64>,
 }
 
-impl Replica {
+impl StatusServer<'_> {
     /// A page of the references to lost blocks, starting at the index `from`.
     pub(super) fn lost_page(&self, from: u64) -> Message {
-        let all = self.repairs().copies.lost_references();
+        let all = self.replica.repairs().copies.lost_references();
         let (mut page, mut bytes, mut next) = (Vec::new(), 0, None);
         for (number, reference) in (0..).zip(all).skip(usize::try_from(from).unwrap_or(usize::MAX)) {
             if bytes > PAGE_BYTES {
@@ -113,7 +112,7 @@ impl Calls {
         let (mut all, mut from) = (Vec::new(), Some(0));
         while let Some(start) = from.take() {
             let reply = match node == self.me {
-                true => Some(self.replica.lost_page(start)),
+                true => Some(self.own_status().lost_page(start)),
                 false => self.send_once(node, encode_status(&Inquiry::Lost(start))).await,
             };
             let Some((head, body)) = reply.and_then(|reply| Some((decode_status::<PageHead>(&reply)?, reply.body)))

@@ -12,13 +12,12 @@ use trellis_spec::layout::LayoutVersion;
 use trellis_spec::quorum::NodeId;
 use trellis_spec::row::{BucketId, VersionedKey};
 
-use super::condition::{Inquiry, decode_status, encode_status};
+use super::condition::{Inquiry, StatusServer, decode_status, encode_status};
 use super::lost::{LostObjects, lost_objects};
 use crate::coordinator::Coordinator;
 use crate::coordinator::quorum::calls::Calls;
 use crate::gc::missing::{bucket_name, is_missing};
 use crate::layouts::losses::{BucketDamage, LossRecords};
-use crate::replica::Replica;
 use crate::wire::{decode, encode};
 
 /// The number of keys in one message, and in one report.
@@ -92,9 +91,9 @@ struct PageHead {
     missing_keys: usize,
 }
 
-impl Replica {
+impl StatusServer<'_> {
     pub(super) fn missing_keys_page(&self, after: Option<&VersionedKey>) -> Message {
-        let keys = LossRecords::of(self.layouts()).missing_keys(after, PAGE_KEYS);
+        let keys = LossRecords::of(self.replica.layouts()).missing_keys(after, PAGE_KEYS);
         let head = PageHead {
             missing_keys: keys.len(),
         };
@@ -109,7 +108,7 @@ impl Calls {
     /// `None` if the node does not reply, or does not support the query.
     async fn missing_keys_at(&self, node: NodeId, after: Option<VersionedKey>) -> Option<Vec<VersionedKey>> {
         let reply = if node == self.me {
-            self.replica.missing_keys_page(after.as_ref())
+            self.own_status().missing_keys_page(after.as_ref())
         } else if self.supports_condition(node) {
             self.send_once(node, encode_status(&Inquiry::MissingKeys(after)))
                 .await?

@@ -24,25 +24,23 @@ const PAGE_REFERENCES: usize = 500;
 /// The time that a block's data usually needs at most to reach the disk after its reference.
 const STORE_GRACE: Duration = Duration::from_secs(1);
 
-impl Replica {
-    /// The leaves of a partition of blocks in which a reference has no data here.
-    pub(crate) async fn leaves_without_data(
-        &self,
-        partition: Partition,
-        extent: &Extent,
-    ) -> Result<LeafSet, BlockStoreError> {
-        let (mut missing, mut after) = (LeafSet::default(), None);
-        loop {
-            let (found, next) = self
-                .block_store()
-                .local_references(partition, after, PAGE_REFERENCES, extent)
-                .await?;
-            let without = found.iter().filter(|local| local.bytes().is_none());
-            missing.extend(without.map(|local| Leaf::of(&local.reference.block.0)));
-            match next {
-                Some(next) => after = Some(next),
-                None => return Ok(missing),
-            }
+/// The leaves of a partition of blocks in which a reference has no data here.
+pub(crate) async fn leaves_without_data(
+    replica: &Replica,
+    partition: Partition,
+    extent: &Extent,
+) -> Result<LeafSet, BlockStoreError> {
+    let (mut missing, mut after) = (LeafSet::default(), None);
+    loop {
+        let (found, next) = replica
+            .block_store()
+            .local_references(partition, after, PAGE_REFERENCES, extent)
+            .await?;
+        let without = found.iter().filter(|local| local.bytes().is_none());
+        missing.extend(without.map(|local| Leaf::of(&local.reference.block.0)));
+        match next {
+            Some(next) => after = Some(next),
+            None => return Ok(missing),
         }
     }
 }
@@ -57,19 +55,11 @@ pub(crate) async fn detect_lost_blocks(coordinator: &Coordinator) -> Result<Vec<
         }
         let known = coordinator.replica.repairs().copies.missing_leaves(partition);
         let is_new = |leaves: LeafSet| leaves.iter().filter(|leaf| !known.has(*leaf)).collect::<LeafSet>();
-        let mut missing = is_new(
-            coordinator
-                .replica
-                .leaves_without_data(partition, &Extent::Everything)
-                .await?,
-        );
+        let mut missing = is_new(leaves_without_data(&coordinator.replica, partition, &Extent::Everything).await?);
         if !missing.is_empty() {
             // The block may be in the process of being stored, which writes the reference first.
             coordinator.env.clock.sleep(STORE_GRACE).await;
-            missing = coordinator
-                .replica
-                .leaves_without_data(partition, &Extent::Leaves(missing))
-                .await?;
+            missing = leaves_without_data(&coordinator.replica, partition, &Extent::Leaves(missing)).await?;
         }
         if !missing.is_empty() && is_any_live(coordinator, partition, &Extent::Leaves(missing)).await? {
             lost.push(partition);

@@ -8,7 +8,7 @@ use trellis_link::Message;
 use trellis_spec::layout::Member;
 use trellis_spec::quorum::NodeId;
 
-use super::condition::{Inquiry, encode_status};
+use super::condition::{Inquiry, StatusServer, encode_status};
 use crate::coordinator::Coordinator;
 use crate::coordinator::quorum::calls::Calls;
 use crate::inventory::traffic::Sample;
@@ -42,16 +42,19 @@ impl TrafficReply {
     }
 }
 
-impl Replica {
-    pub fn traffic_history(&self) -> NodeHistory {
+impl NodeHistory {
+    /// The history of this node.
+    pub fn of(replica: &Replica) -> Self {
         NodeHistory {
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            samples: self.traffic.samples(),
+            samples: replica.traffic.samples(),
         }
     }
+}
 
+impl StatusServer<'_> {
     pub(super) fn traffic_reply(&self) -> Message {
-        let body = serde_json::to_vec(&self.traffic_history()).expect("a history has only string keys");
+        let body = serde_json::to_vec(&NodeHistory::of(self.replica)).expect("a history has only string keys");
         Message {
             body: body.into(),
             ..encode_status(&())

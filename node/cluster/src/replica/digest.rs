@@ -46,75 +46,78 @@ const WAIT: Duration = Duration::from_millis(20);
 /// The result of a scan is cached only if at most this many blocks are missing.
 const MISSING_CACHED_MAX: usize = 1_000;
 
-impl Replica {
+/// Computes and serves the digest trees of a replica's partitions.
+pub struct Digests<'a> {
+    pub(super) replica: &'a Replica,
+}
+
+impl Digests<'_> {
     /// Returns the root of a partition's digest tree.
     pub async fn digest(&self, at: RequestContext, scope: DigestScope) -> Result<CallReply, ReplicaError> {
         let tree = self.tree(at, scope).await?;
         // Read the watermark after the rows, so that it covers the tombstones that were purged from them.
-        let floor = self.cells().floor(PartitionEpoch::of(&self.enter(at)?))?;
-        self.durable(floor.written_at).await?;
+        let floor = self
+            .replica
+            .cells()
+            .floor(PartitionEpoch::of(&self.replica.enter(at)?))?;
+        self.replica.durable(floor.written_at).await?;
         Ok(CallReply::Digest {
-            root: self.repairs().sent_trees.insert(at.partition, tree),
+            root: self.replica.repairs().sent_trees.insert(at.partition, tree),
             floor: floor.value.unwrap_or_default(),
         })
     }
 
     /// Returns the leaves of a root that was reported earlier.
     pub async fn leaves(&self, at: RequestContext, root: Digest) -> Result<CallReply, ReplicaError> {
-        self.enter(at)?;
+        self.replica.enter(at)?;
         // The tree's content was already durable when its root was reported.
-        self.durable(Position::default()).await?;
-        Ok(CallReply::Leaves(self.repairs().sent_trees.get(at.partition, root)))
+        self.replica.durable(Position::default()).await?;
+        Ok(CallReply::Leaves(
+            self.replica.repairs().sent_trees.get(at.partition, root),
+        ))
     }
 
     /// The tree of a partition under a view.
     pub async fn tree(&self, at: RequestContext, scope: DigestScope) -> Result<Tree, ReplicaError> {
-        if !self.is_of_blocks(at.partition) {
+        if !self.replica.is_of_blocks(at.partition) {
             return self.tree_of_rows(at, scope).await;
         }
-        self.enter(at)?;
+        self.replica.enter(at)?;
         let ReferenceTotals { mut tree, count } = self.sum_of_references(at.partition).await?;
         // Check the blocks after the references, so that every block in the tree is either present or reported missing.
         let missing = self
             .missing_blocks(at.partition, count)
             .await?
             .ok_or(ReplicaError::ScanRunning)?;
-        self.enter(at)?;
-        tree.set_apart(&missing, self.layouts().now().peer.me);
+        self.replica.enter(at)?;
+        tree.set_apart(&missing, self.replica.layouts().now().peer.me);
         Ok(tree)
-    }
-
-    /// Whether a partition holds blocks rather than rows.
-    pub fn is_of_blocks(&self, partition: Partition) -> bool {
-        let known = self.layouts().now();
-        let newest = known.peer.knowledge.newest();
-        newest.is_some_and(|newest| newest.is_of_blocks(partition))
     }
 
     async fn tree_of_rows(&self, at: RequestContext, scope: DigestScope) -> Result<Tree, ReplicaError> {
         loop {
             if let Some(sum) = self.sum_of_rows(at, scope)? {
-                self.durable(sum.written_at).await?;
+                self.replica.durable(sum.written_at).await?;
                 if let DigestScope::Values { .. } = scope {
                     let held = Count {
-                        amount: sum.value.amount.plus(self.item_amount(at.partition)),
+                        amount: sum.value.amount.plus(self.replica.items().item_amount(at.partition)),
                         ..self.count()
                     };
-                    self.repairs().copies.record_size(at.partition, held);
+                    self.replica.repairs().copies.record_size(at.partition, held);
                 }
                 return Ok(sum.value.tree);
             }
-            self.sleep(BETWEEN_STEPS).await;
+            self.replica.sleep(BETWEEN_STEPS).await;
         }
     }
 
     /// The digest and size of a partition's rows. If the first scan since the start has not finished, advances it by
     /// one step and may return `None`. Progress is kept if the requester times out.
     fn sum_of_rows(&self, at: RequestContext, scope: DigestScope) -> Result<Option<Versioned<RowSum>>, ReplicaError> {
-        let (me, now_us) = (self.layouts().now().peer.me, self.env.clock.wall_us());
+        let (me, now_us) = (self.replica.layouts().now().peer.me, self.replica.env.clock.wall_us());
         let next = {
-            let mut rows = self.cells().lock(at.partition);
-            let epoch = PartitionEpoch::of(&self.enter(at)?);
+            let mut rows = self.replica.cells().lock(at.partition);
+            let epoch = PartitionEpoch::of(&self.replica.enter(at)?);
             let kept = rows.sum(epoch, scope, me, now_us);
             if kept.is_some() {
                 return Ok(kept);
@@ -122,8 +125,8 @@ impl Replica {
             (epoch, rows.next(epoch))
         };
         self.prefetch_rows(next)?;
-        let mut rows = self.cells().lock(at.partition);
-        let epoch = PartitionEpoch::of(&self.enter(at)?);
+        let mut rows = self.replica.cells().lock(at.partition);
+        let epoch = PartitionEpoch::of(&self.replica.enter(at)?);
         rows.advance_scan(epoch, now_us)?;
         Ok(rows.sum(epoch, scope, me, now_us))
     }
@@ -131,24 +134,25 @@ impl Replica {
     /// Loads the next rows of a scan into the page cache, so that the scan does not wait for the disk while it holds
     /// the lock.
     fn prefetch_rows(&self, (epoch, next): (PartitionEpoch, RowKey)) -> Result<(), CellsError> {
-        self.cells()
+        self.replica
+            .cells()
             .scan(epoch, &next, None, SCAN_STEP_ROWS, usize::MAX)
             .map(|_| ())
     }
 
     /// Advances the scan that verifies the running totals of a partition's rows or references by one step.
     pub fn advance_scan(&self, partition: Partition) -> Result<ScanProgress, CellsError> {
-        if self.is_of_blocks(partition) {
-            return self.block_store().references().read_on(partition);
+        if self.replica.is_of_blocks(partition) {
+            return self.replica.block_store().references().read_on(partition);
         }
-        let Some(epoch) = self.epoch(partition) else {
+        let Some(epoch) = self.replica.epoch(partition) else {
             return Ok(ScanProgress::Finished);
         };
-        let next = self.cells().lock(partition).next(epoch);
+        let next = self.replica.cells().lock(partition).next(epoch);
         self.prefetch_rows((epoch, next))?;
-        let mut rows = self.cells().lock(partition);
-        match self.epoch(partition) {
-            Some(epoch) => rows.advance_scan(epoch, self.env.clock.wall_us()),
+        let mut rows = self.replica.cells().lock(partition);
+        match self.replica.epoch(partition) {
+            Some(epoch) => rows.advance_scan(epoch, self.replica.env.clock.wall_us()),
             None => Ok(ScanProgress::Finished),
         }
     }
@@ -156,44 +160,44 @@ impl Replica {
     /// Discards the totals of a partition that has unreadable rows or references. They are not reported until a scan
     /// succeeds.
     pub(crate) fn distrust(&self, partition: Partition) {
-        if self.is_of_blocks(partition) {
-            self.block_store().references().distrust(partition);
-        } else if let Some(epoch) = self.epoch(partition) {
-            self.cells().lock(partition).distrust(epoch);
+        if self.replica.is_of_blocks(partition) {
+            self.replica.block_store().references().distrust(partition);
+        } else if let Some(epoch) = self.replica.epoch(partition) {
+            self.replica.cells().lock(partition).distrust(epoch);
         }
-        self.repairs().report_loss(&[partition]);
+        self.replica.repairs().report_loss(&[partition]);
     }
 
     /// An empty count with the current time and layout.
     fn count(&self) -> Count {
         Count {
             amount: Amount::default(),
-            at_us: self.env.clock.wall_us(),
-            layout: self.layouts().now().newest(),
+            at_us: self.replica.env.clock.wall_us(),
+            layout: self.replica.layouts().now().newest(),
         }
     }
 
     /// The totals of a partition's references. Reads them first if they have not been read since the start.
     async fn sum_of_references(&self, partition: Partition) -> Result<ReferenceTotals, ReplicaError> {
-        let references = self.block_store().references();
+        let references = self.replica.block_store().references();
         loop {
             if let Some(sum) = references.sum(partition) {
-                self.durable(sum.written_at).await?;
+                self.replica.durable(sum.written_at).await?;
                 return Ok(sum.value);
             }
             references.read_on(partition)?;
-            self.sleep(BETWEEN_STEPS).await;
+            self.replica.sleep(BETWEEN_STEPS).await;
         }
     }
 
     /// The tree of a partition's blocks that are referenced but missing. `references` is the partition's number of
     /// references. Returns `None` if another request is scanning the blocks, which may take long.
     async fn missing_blocks(&self, partition: Partition, references: u64) -> Result<Option<Tree>, BlockStoreError> {
-        let now = || self.env.clock.monotonic();
+        let now = || self.replica.env.clock.monotonic();
         for _ in 0..WAITS_MAX {
-            let missing = match self.repairs().disk_scans.try_scan(partition, now()) {
+            let missing = match self.replica.repairs().disk_scans.try_scan(partition, now()) {
                 ScanDecision::Busy => {
-                    self.sleep(WAIT).await;
+                    self.replica.sleep(WAIT).await;
                     continue;
                 }
                 ScanDecision::Cached(found) => {
@@ -206,7 +210,9 @@ impl Replica {
                     // Interrupted uploads normally leave a few blocks missing. If there are many, the scan is repeated
                     // until they have been repaired.
                     if missing.len() <= MISSING_CACHED_MAX {
-                        missing.iter().for_each(|block| _ = self.block_store().suspect(*block));
+                        missing
+                            .iter()
+                            .for_each(|block| _ = self.replica.block_store().suspect(*block));
                         scan.done(now(), found);
                     } else {
                         scan.finish_without_caching();
@@ -215,7 +221,7 @@ impl Replica {
                 }
             };
             let leaves = missing.iter().map(|block| Leaf::of(&block.0)).collect();
-            self.repairs().copies.record_missing_leaves(partition, leaves);
+            self.replica.repairs().copies.record_missing_leaves(partition, leaves);
             let mut tree = Tree::default();
             missing.iter().for_each(|block| tree.add(&block.0, &[]));
             return Ok(Some(tree));
@@ -225,12 +231,12 @@ impl Replica {
 
     /// The blocks that are known to be missing without a full scan.
     async fn known_to_be_missing(&self, partition: Partition) -> Result<Vec<BlockName>, BlockStoreError> {
-        let known = self.layouts().now();
+        let known = self.replica.layouts().now();
         let Some(newest) = known.peer.knowledge.newest() else {
             return Ok(Vec::new());
         };
         let is_in_partition = |block: &BlockName| newest.block_partition_of(&block.0) == partition;
-        self.block_store().missing(partition, is_in_partition).await
+        self.replica.block_store().missing(partition, is_in_partition).await
     }
 
     /// Checks every block of a partition on disk, and records the size of those that are present.
@@ -239,6 +245,7 @@ impl Replica {
         let (mut after, mut last): (Option<(BlockName, VersionId)>, _) = (None, None);
         loop {
             let (found, next) = self
+                .replica
                 .block_store()
                 .local_references(partition, after, STEP, &Extent::Everything)
                 .await?;
@@ -260,7 +267,7 @@ impl Replica {
                 Some(next) => after = Some(next),
                 None => break,
             }
-            self.sleep(BETWEEN_STEPS).await;
+            self.replica.sleep(BETWEEN_STEPS).await;
         }
         self.note_blocks(partition, started, (seen.blocks, seen.bytes));
         Ok((missing, seen))
@@ -268,18 +275,17 @@ impl Replica {
 
     fn note_blocks(&self, partition: Partition, started: Count, (blocks, bytes): (u64, u64)) {
         let amount = Amount { rows: 0, blocks, bytes };
-        self.repairs()
+        self.replica
+            .repairs()
             .copies
             .record_size(partition, Count { amount, ..started });
     }
-}
 
-impl Replica {
     /// Spot-checks blocks that were present. If one has disappeared, a whole directory may have, so all block
     /// partitions are marked as unverified. A health query thus detects the loss before the next anti-entropy repair.
     pub(crate) async fn spot_check_blocks(&self) {
         const SAMPLES: usize = 256;
-        let complete = self.repairs().copies.complete(&self.layouts().now());
+        let complete = self.replica.repairs().copies.complete(&self.replica.layouts().now());
         let step = (complete.len() / SAMPLES).max(1);
         for partition in complete.iter().step_by(step) {
             if self.is_first_block_missing(*partition).await {
@@ -287,7 +293,7 @@ impl Replica {
                     ?partition,
                     "a stored block has disappeared; comparing all block partitions"
                 );
-                return self.repairs().report_loss(&self.partitions_of_blocks());
+                return self.replica.repairs().report_loss(&self.replica.partitions_of_blocks());
             }
         }
     }
@@ -298,13 +304,14 @@ impl Replica {
             return false;
         };
         // The block may be in flight to the disk, or may have arrived meanwhile.
-        self.block_store().suspect(block) && self.first_without_data(partition).await.is_some()
+        self.replica.block_store().suspect(block) && self.first_without_data(partition).await.is_some()
     }
 
     /// The first block of a partition, if its data is missing. Read errors are left to anti-entropy repair.
     #[boxed]
     async fn first_without_data(&self, partition: Partition) -> Option<BlockName> {
         let first = self
+            .replica
             .block_store()
             .local_references(partition, None, 1, &Extent::Everything);
         let (found, _) = first.await.ok()?;

@@ -3,10 +3,10 @@
 //! and purge watermark.
 
 use trellis_env::seeded::{NodeFlaw, NodeRules, lacks};
-use trellis_spec::layout::{Admitted, LayoutMark, Partition, Refusal, View, is_open};
+use trellis_spec::layout::{Admitted, LayoutMark, LayoutVersion, Partition, Refusal, View, is_open};
 use trellis_spec::peer::{CallReply, Envelope};
 use trellis_spec::shard::{Fence, ShardId};
-use trellis_spec::trace::{FencingInput, FencingRejection, Record, RefusedStep};
+use trellis_spec::trace::{FencingInput, FencingRejection, Openness, Record, RefusedStep};
 use trellis_storage::{Position, RowsError, StorageFault};
 
 use super::Replica;
@@ -239,5 +239,33 @@ impl Replica {
                 CallReply::Failed
             }
         }
+    }
+
+    /// Whether this node serves the rows of a partition's epoch.
+    pub(super) fn is_open(&self, known: &LayoutSnapshot, epoch: PartitionEpoch) -> Result<bool, CellsError> {
+        let Openness { synced, raised } = self.openness(known, epoch)?;
+        Ok(is_open::<NodeRules>(epoch.entered, synced, raised))
+    }
+
+    /// The state that determines whether this node serves an epoch.
+    fn openness(&self, known: &LayoutSnapshot, epoch: PartitionEpoch) -> Result<Openness, CellsError> {
+        let PartitionEpoch { partition, entered } = epoch;
+        let synced = known.synced(partition, known.peer.me);
+        // Any stored watermark, even zero, was written by a sync after the node entered the partition.
+        let is_raised = synced < entered && self.cells().floor(epoch)?.value.is_some();
+        let raised = if is_raised { entered } else { LayoutVersion::default() };
+        Ok(Openness { synced, raised })
+    }
+
+    /// Whether this node has entered a partition but does not have its purge watermark yet.
+    pub fn is_entering(&self, partition: Partition) -> bool {
+        let known = self.layouts().now();
+        let entered = known.peer.knowledge.entered(known.peer.me, partition);
+        let is_closed = |entered| {
+            let epoch = PartitionEpoch { partition, entered };
+            // If the watermark is unreadable, let the request proceed and report the error.
+            self.is_open(&known, epoch).is_ok_and(|is_open| !is_open)
+        };
+        entered.is_some_and(is_closed)
     }
 }

@@ -13,6 +13,7 @@ mod formats;
 pub mod items;
 mod partitions;
 mod payload;
+mod references;
 pub mod rows;
 mod service;
 pub mod shards;
@@ -27,16 +28,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use trellis_env::Env;
-use trellis_env::seeded::{NodeFlaw, NodeRules, lacks};
 use trellis_spec::gate::{Gate, GateState};
 use trellis_spec::layout::Partition;
-use trellis_spec::peer::{Call, CallReply, Envelope, Peer, StoredRow, newest_stamp, serve_row};
-use trellis_spec::register::corrupt::{abstains, substitute};
-use trellis_spec::register::{Fetch, Reply, Request};
+use trellis_spec::peer::{Call, CallReply, Envelope, Peer};
+use trellis_spec::register::Fetch;
 use trellis_spec::row::{Row, Summary};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::tombstone::Periods;
-use trellis_spec::trace::RowContext;
 use trellis_storage::{Block, Blocks, BlocksError, Position, Rows, StorageFault, Urgency, Versioned};
 
 use crate::blocks::block_store::BlockStore;
@@ -50,17 +48,22 @@ use crate::layouts::{Layouts, LayoutsError};
 use crate::peers::trust::PeerTrust;
 use crate::trace::Recorder;
 use cells::Cells;
-use cells::reserve;
-use cells::writer::{Mark, RowChange};
-use fencing::{ReplicaError, RequestContext};
-use items::Items;
+use digest::Digests;
+use fencing::RequestContext;
+use items::{ItemReplica, Items};
+use rows::RowReplica;
+use rows::corrupt::RowRepair;
 use rows::floors::ActivePulls;
-use shards::ShardState;
+use shards::{ShardReplica, ShardState};
+use versions::VersionReplica;
 
 /// A reply, and the message body that accompanies it, such as a block.
 pub(crate) type ReplyWithBody = (CallReply, Bytes);
 
 /// One node's rows and blocks, as its peers see them.
+///
+/// It owns the state, and provides what all requests share: epoch fencing, durability and the date. Each kind of data
+/// has a type that borrows the replica and serves its requests, such as [`RowReplica`].
 pub struct Replica {
     pub env: Env,
     pub layouts: Arc<Layouts>,
@@ -232,9 +235,39 @@ impl Replica {
         &self.repairs
     }
 
-    /// This node's rows.
+    /// This node's stored rows.
     pub fn cells(&self) -> &Cells {
         &self.cells
+    }
+
+    /// The operations on rows.
+    pub fn rows(&self) -> RowReplica<'_> {
+        RowReplica { replica: self }
+    }
+
+    /// The operations on versioned keys.
+    pub fn versions(&self) -> VersionReplica<'_> {
+        VersionReplica { replica: self }
+    }
+
+    /// The operations on K2V items.
+    pub fn items(&self) -> ItemReplica<'_> {
+        ItemReplica { replica: self }
+    }
+
+    /// The operations on range shards.
+    pub fn shards(&self) -> ShardReplica<'_> {
+        ShardReplica { replica: self }
+    }
+
+    /// The digest trees of the partitions.
+    pub fn digests(&self) -> Digests<'_> {
+        Digests { replica: self }
+    }
+
+    /// The operations on corrupt rows.
+    pub fn row_repair(&self) -> RowRepair<'_> {
+        RowRepair { replica: self }
     }
 
     /// Hashes data, so that it can be stored as a block.
@@ -248,7 +281,7 @@ impl Replica {
         let (mut at, mut call) = (RequestContext::of(&envelope), envelope.call);
         if let Call::Shard(header) = &call {
             let inner = std::mem::replace(&mut payload, Payload::Nothing).into_call();
-            let entered = Box::pin(self.enter_shard(at, header)).await;
+            let entered = Box::pin(self.shards().enter_shard(at, header)).await;
             (at, call) = match (entered, inner) {
                 (Ok(at), Some(inner)) => (at, inner),
                 (Ok(_), None) => return (CallReply::Failed, Bytes::new()),
@@ -256,23 +289,25 @@ impl Replica {
             };
         }
         let result = match call {
-            Call::Row { key, gate, request } => self.row(at, &key, gate.as_deref(), &request).await,
-            Call::Key { key, gate, request } => Box::pin(self.key(at, &key, gate, &request)).await,
-            Call::ListCurrent(range) => Box::pin(self.list_current(at, &range)).await.map(CallReply::Current),
-            Call::ListCurrentHeads(range) => Box::pin(self.list_current(at, &range))
+            Call::Row { key, gate, request } => self.rows().serve_row(at, &key, gate.as_deref(), &request).await,
+            Call::Key { key, gate, request } => Box::pin(self.versions().key(at, &key, gate, &request)).await,
+            Call::ListCurrent(range) => Box::pin(self.versions().list_current(at, &range))
+                .await
+                .map(CallReply::Current),
+            Call::ListCurrentHeads(range) => Box::pin(self.versions().list_current(at, &range))
                 .await
                 .map(CallReply::CurrentHeads),
-            Call::ListVersions { range, below } => Box::pin(self.list_versions(at, &range, below)).await,
-            Call::Search(request) => Box::pin(self.search(at, &request)).await,
+            Call::ListVersions { range, below } => Box::pin(self.versions().list_versions(at, &range, below)).await,
+            Call::Search(request) => Box::pin(self.rows().search(at, &request)).await,
             Call::Scan { from, to, limit, gate } => {
                 let gate = gate.as_deref();
-                Box::pin(self.scan::<Row>(at, &from, &to, limit, gate)).await
+                Box::pin(self.rows().scan::<Row>(at, &from, &to, limit, gate)).await
             }
             Call::Summarize { from, to, limit, gate } => {
                 let gate = gate.as_deref();
-                Box::pin(self.scan::<Summary>(at, &from, &to, limit, gate)).await
+                Box::pin(self.rows().scan::<Summary>(at, &from, &to, limit, gate)).await
             }
-            Call::Skip { from, to, limit } => Box::pin(self.summarize_tombstones(at, from, &to, limit)).await,
+            Call::Skip { from, to, limit } => Box::pin(self.rows().summarize_tombstones(at, from, &to, limit)).await,
             Call::StoreBlock(reference) => {
                 let block = payload.into_block(reference.block);
                 Box::pin(self.store_block(at, reference, Some(block))).await
@@ -293,23 +328,23 @@ impl Replica {
                 Err(rejection) => Err(rejection),
             },
             Call::Pull { extent, from, limit } => {
-                Box::pin(self.pull(at, &extent, from.unwrap_or_default(), limit)).await
+                Box::pin(self.rows().pull(at, &extent, from.unwrap_or_default(), limit)).await
             }
-            Call::Digest(scope) => Box::pin(self.digest(at, scope)).await,
-            Call::Leaves(root) => Box::pin(self.leaves(at, root)).await,
+            Call::Digest(scope) => Box::pin(self.digests().digest(at, scope)).await,
+            Call::Leaves(root) => Box::pin(self.digests().leaves(at, root)).await,
             Call::PullReferences { extent, after, limit } => {
                 Box::pin(self.pull_references(at, &extent, after, limit)).await
             }
-            Call::Items => match self.serve_items_body(at, payload.into_bytes()).await {
+            Call::Items => match self.items().serve_items_body(at, payload.into_bytes()).await {
                 Ok(result) => return result,
                 Err(rejection) => Err(rejection),
             },
-            Call::Move(request) => Box::pin(self.serve_move(at, request)).await,
-            Call::Local(request) => Box::pin(self.serve_local(at, request)).await,
+            Call::Move(request) => Box::pin(self.shards().serve_move(at, request)).await,
+            Call::Local(request) => Box::pin(self.rows().serve_local(at, request)).await,
             // Headers are not nested.
             Call::Shard(_) => Ok(CallReply::Failed),
-            Call::Report(keys) => Box::pin(self.report(at, &keys)).await,
-            Call::Forget(tombstones) => Box::pin(self.purge(at, &tombstones)).await,
+            Call::Report(keys) => Box::pin(self.rows().report(at, &keys)).await,
+            Call::Forget(tombstones) => Box::pin(self.rows().purge(at, &tombstones)).await,
         };
         match result {
             Ok(call_reply) => (call_reply, Bytes::new()),
@@ -318,122 +353,6 @@ impl Replica {
                 (self.error_reply(rejection).await, cause)
             }
         }
-    }
-
-    async fn row(
-        &self,
-        at: RequestContext,
-        key: &[u8],
-        gate: Option<&[u8]>,
-        request: &Request<Row>,
-    ) -> Result<CallReply, ReplicaError> {
-        if !matches!(request, Request::Read(_)) {
-            self.cells.ready().await?;
-        }
-        let (call_reply, position) = self.serve(at, key, gate, request)?;
-        // Clients read objects through their gate. A read without it is a repair, or follows a failed authentication.
-        if let (None, Request::Read(Fetch::Full), CallReply::Row { reply, .. }) = (gate, request, &call_reply)
-            && let Reply::Row { accepted: Some(held) } = reply
-        {
-            self.verify_body(at.partition, key, held);
-        }
-        self.durable(position).await?;
-        if let Some(recorder) = &self.recorder {
-            recorder.durable(position);
-        }
-        Ok(call_reply)
-    }
-
-    /// The transaction of a row request: checks the view, reads the row and the gate, applies the rule, and makes the
-    /// change visible.
-    fn serve(
-        &self,
-        at: RequestContext,
-        key: &[u8],
-        gate: Option<&[u8]>,
-        request: &Request<Row>,
-    ) -> Result<(CallReply, Position), ReplicaError> {
-        // The view is checked under the lock, so a pull under a newer view waits for this change and cannot miss it.
-        let is_read = matches!(request, Request::Read(_));
-        let _shared = is_read.then(|| self.cells.share(at.partition));
-        let mut rows = (!is_read).then(|| self.cells.lock(at.partition));
-        let (shown, admitted) = self.enter_for(at, key)?;
-        let epoch = PartitionEpoch::of(&admitted);
-        self.check_row_fence(at, epoch, key)?;
-        let gate_key = gate;
-        let gate = self.gate(epoch, gate_key)?;
-        let versioned = rows
-            .as_ref()
-            .and_then(|_| versions::versioned_row(key, gate.value.gate));
-        if let Some((rows, (key, row))) = rows.as_mut().zip(versioned.as_ref())
-            && let Some(served) = self.serve_versioned_row(rows, epoch, (key, *row), gate.value.gate, request)?
-        {
-            let (reply, position) = (served.value, served.written_at.max(gate.written_at));
-            let gate = gate.value.gate;
-            return Ok((CallReply::Row { reply, gate }, position));
-        }
-        let (cell, is_corrupt) = match self.load_for(epoch, key, request) {
-            Err(error) if error.is_corrupt() && !abstains::<Row, NodeRules>(request) => {
-                let ceiling = rows
-                    .as_mut()
-                    .map(|rows| rows.ceiling_of(epoch, key, self.env.clock.wall_us()));
-                let value = substitute::<Row, NodeRules>(ceiling.transpose()?.unwrap_or_default());
-                let written_at = Position::default();
-                (Versioned { value, written_at }, true)
-            }
-            loaded => (loaded?, false),
-        };
-        let floor = self.floor_under(epoch, key, &cell.value, request)?;
-        let stored = StoredRow {
-            cell: cell.value,
-            floor: floor.value,
-            gate: gate.value,
-        };
-        let (now_us, skew_us) = (self.now_us(), self.skew_us());
-        let served = serve_row::<Row, NodeRules>(&admitted, &stored, now_us, skew_us, request);
-        let at = RowContext {
-            admitted,
-            shown,
-            key,
-            gate_key,
-            now_us,
-            skew_us,
-        };
-        let recorder = self.recorder.as_ref();
-        let mut step = recorder.and_then(|recorder| recorder.start_step(at, &stored, request, &served));
-        let mut position = cell.written_at.max(gate.written_at).max(floor.written_at);
-        if let Some(changed) = served.changed.filter(|_| !self.drops_change(request)) {
-            let room = reserve::for_request(request, &stored.cell);
-            let rows = rows.as_mut().expect("a read changes nothing");
-            let replaced = match &versioned {
-                None => rows.replace(epoch, key, &stored.cell, changed, room)?,
-                // Some row of the key is corrupt.
-                Some((versioned, _)) => {
-                    let change = RowChange::new(key, stored.cell, changed);
-                    rows.replace_all(epoch, vec![change], Some(Mark::disagreeing(versioned)), room)?
-                }
-            };
-            if is_corrupt {
-                rows.replaced_corrupt(epoch, key)?;
-                self.repairs.report_loss(&[epoch.partition]);
-            }
-            step.iter_mut().for_each(|step| step.stored(replaced));
-            position = position.max(replaced);
-            self.note_stamp(newest_stamp(request).unwrap_or_default());
-        }
-        Ok((
-            CallReply::Row {
-                reply: served.reply,
-                gate: gate.value.gate,
-            },
-            position,
-        ))
-    }
-
-    /// Whether a seeded defect drops this change. Only test builds have such defects.
-    fn drops_change(&self, request: &Request<Row>) -> bool {
-        let forgotten = matches!(request, Request::Prepare { .. }) && lacks(NodeFlaw::PromisesForgotten);
-        forgotten || lacks(NodeFlaw::ChangesLost) && self.env.random_u64().is_multiple_of(50)
     }
 
     pub fn gate(&self, epoch: PartitionEpoch, key: Option<&[u8]>) -> Result<Versioned<GateState>, CellsError> {
@@ -459,5 +378,10 @@ impl Replica {
             value,
             written_at: cell.written_at,
         })
+    }
+
+    /// Limits the number of rows or references that a peer requests for one page.
+    fn pull_limit(&self, requested: u32) -> usize {
+        self.limits.scan_max_rows.min(requested as usize).max(1)
     }
 }

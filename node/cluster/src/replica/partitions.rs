@@ -1,6 +1,7 @@
 //! The partitions that the layouts assign to this node.
 
 use trellis_spec::layout::Partition;
+use trellis_spec::quorum::NodeId;
 
 use super::Replica;
 use crate::inventory::evidence::assigned_partitions;
@@ -21,5 +22,25 @@ impl Replica {
     pub(crate) fn partitions_of_blocks(&self) -> Vec<Partition> {
         let all = self.partitions().into_iter();
         all.filter(|partition| self.is_of_blocks(*partition)).collect()
+    }
+
+    /// Whether a partition holds blocks rather than rows.
+    pub fn is_of_blocks(&self, partition: Partition) -> bool {
+        let known = self.layouts().now();
+        let newest = known.peer.knowledge.newest();
+        newest.is_some_and(|newest| newest.is_of_blocks(partition))
+    }
+
+    /// Whether no other replica of the partition can replace this one in a quorum.
+    pub(crate) fn is_sole_replica(&self, partition: Partition) -> bool {
+        self.sole_replica(partition) == Some(self.layouts.now().peer.me)
+    }
+
+    /// The replica of a partition, if its oldest active layout has only one.
+    pub fn sole_replica(&self, partition: Partition) -> Option<NodeId> {
+        let known = self.layouts.now();
+        let knowledge = &known.peer.knowledge;
+        let replicas = knowledge.layout(knowledge.view(partition).lo)?.replicas(partition);
+        replicas.first().copied().filter(|_| replicas.len() == 1)
     }
 }

@@ -1,72 +1,83 @@
-//! Dispatches the requests of peers. The order of the handlers determines which checks a request must pass.
+//! Dispatches the requests of peers by their [tags](trellis_env::tags::message).
 
 use std::sync::Arc;
 
 use bytes::Bytes;
+use serde::Serialize;
 use trellis_env::Boxed;
+use trellis_env::tags::message::{CONDITION, EVENTS, GOSSIP, GREETING, RECALL, USAGE, WATCHES};
 use trellis_link::{Message, PeerId, Service, VERSION};
 use trellis_s3api::front::note_small_request;
 use trellis_spec::compatibility::Check;
 use trellis_spec::peer::{CallReply, Envelope};
 
 use super::{Payload, Replica};
-use crate::wire::{decode, encode, readable_format};
+use crate::event_peers::serve_events;
+use crate::gossip::LayoutServer;
+use crate::health::condition::StatusServer;
+use crate::wire::{DecodeError, decode, encode, readable_format};
 
-impl Replica {
-    /// Serves a request of a peer that reads formats up to `readable`.
-    async fn serve_peer(&self, from: PeerId, readable: u32, message: Message) -> Message {
-        if let Some(reply) = self
-            .standing
-            .as_ref()
-            .and_then(|standing| standing.serve(from, &message))
-        {
-            return reply;
-        }
-        if let Some(reply) = self.serve_gossip(&message).await {
-            return reply;
-        }
-        if let Some(reply) = self.serve_inquiry(&message).await {
-            return reply;
-        }
-        let is_welcome = match &self.standing {
-            Some(standing) => standing.is_accepted_by(from).await,
-            None => true,
-        };
-        let known = self.layouts.now();
-        let is_excluded = !is_welcome || known.fenced().is_some() || known.is_lost(from);
-        if is_excluded || !self.admits_format(readable, Check::Arrival) {
-            return failure();
-        }
-        if let Some(reply) = self.serve_usage(&message).await {
-            return reply;
-        }
-        if let Some(reply) = self.serve_events(&message) {
-            return reply;
-        }
-        if let Some(reply) = self.serve_listen(&message).await {
-            return reply;
-        }
-        note_small_request();
-        let (reply, body) = match decode::<Envelope>(&message.head) {
-            Ok(envelope) => self.serve_call(envelope, Payload::Received(message.body)).await,
-            Err(error) => {
-                tracing::warn!(?from, %error, "cannot decode a peer's request");
-                (CallReply::Failed, Bytes::new())
+/// Serves a request of a peer that reads formats up to `readable`. The futures of rare requests are boxed, because this
+/// one is allocated for every request.
+async fn serve_peer(replica: &Replica, from: PeerId, readable: u32, message: Message) -> Message {
+    // These requests establish trust, or explain its absence, so any peer may send them.
+    match message.head.split_first() {
+        Some((&(GREETING | RECALL), _)) => {
+            if let Some(reply) = replica.standing().and_then(|trust| trust.serve(from, &message)) {
+                return reply;
             }
-        };
-        if !self.admits_format(readable, Check::Reply) {
-            return failure();
         }
-        Message {
-            head: encode(&reply),
-            body,
+        Some((&GOSSIP, request)) => return Box::pin(LayoutServer { replica }.serve(request)).await,
+        Some((&CONDITION, request)) => return Box::pin(StatusServer { replica }.serve(request)).await,
+        _ => {}
+    }
+    if !may_serve(replica, from, readable).await {
+        return message_of(&CallReply::Failed);
+    }
+    match message.head.split_first() {
+        Some((&USAGE, request)) => Box::pin(replica.rows().serve_usage(request)).await,
+        Some((&EVENTS, request)) => serve_events(replica, request),
+        Some((&WATCHES, request)) => match decode(request) {
+            Ok(listen) => message_of(&Box::pin(replica.items().listen(listen)).await),
+            Err(error) => reject_malformed(from, &error),
+        },
+        // A call has no separate tag, and an unknown tag fails to decode as one.
+        _ => {
+            note_small_request();
+            let call = match decode::<Envelope>(&message.head) {
+                Ok(envelope) => envelope,
+                Err(error) => return reject_malformed(from, &error),
+            };
+            let (reply, body) = replica.serve_call(call, Payload::Received(message.body)).await;
+            if !replica.admits_format(readable, Check::Reply) {
+                return message_of(&CallReply::Failed);
+            }
+            let head = encode(&reply);
+            Message { head, body }
         }
     }
 }
 
-fn failure() -> Message {
+/// Whether a peer may access this node's data: it trusts this node, neither of them is excluded by a forced layout, and
+/// it can read the data format.
+async fn may_serve(replica: &Replica, peer: PeerId, readable: u32) -> bool {
+    let is_trusted = match replica.standing() {
+        Some(trust) => trust.is_accepted_by(peer).await,
+        None => true,
+    };
+    let known = replica.layouts.now();
+    is_trusted && known.fenced().is_none() && !known.is_lost(peer) && replica.admits_format(readable, Check::Arrival)
+}
+
+fn reject_malformed(from: PeerId, error: &DecodeError) -> Message {
+    tracing::warn!(?from, %error, "cannot decode a peer's request");
+    message_of(&CallReply::Failed)
+}
+
+/// A reply without a body.
+fn message_of(reply: &impl Serialize) -> Message {
     Message {
-        head: encode(&CallReply::Failed),
+        head: encode(reply),
         body: Bytes::new(),
     }
 }
@@ -88,6 +99,6 @@ impl Service for ReplicaService {
 
     fn serve_versioned(&self, from: PeerId, version: u16, message: Message) -> Boxed<'static, Message> {
         let replica = self.0.clone();
-        Box::pin(async move { replica.serve_peer(from, readable_format(version), message).await })
+        Box::pin(async move { serve_peer(&replica, from, readable_format(version), message).await })
     }
 }

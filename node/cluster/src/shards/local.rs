@@ -28,11 +28,11 @@ pub fn local_buckets(coordinator: &Coordinator, min_bytes: Option<u64>) -> Vec<L
     for epoch in epochs(coordinator) {
         let mut ids = BTreeSet::new();
         if let Some(min_bytes) = min_bytes {
-            let sizes = replica.shard_sizes(epoch).into_iter();
+            let sizes = replica.shards().shard_sizes(epoch).into_iter();
             ids.extend(sizes.filter(|(_, size)| *size >= min_bytes).map(|(id, _)| id));
         }
         // A row store that cannot be read reports that itself.
-        for fence in replica.fences(epoch).unwrap_or_default() {
+        for fence in replica.shards().fences(epoch).unwrap_or_default() {
             match fence.shard == fence.bucket {
                 true => ids.insert(fence.shard),
                 false => ids.remove(&fence.shard),
@@ -74,10 +74,10 @@ pub async fn remove_departed_rows(coordinator: &Coordinator) {
 
 async fn clean(coordinator: &Coordinator, epoch: PartitionEpoch) -> Result<(), CellsError> {
     let replica = &coordinator.replica;
-    for fence in replica.fences(epoch)? {
-        if !replica.is_clean(epoch, &fence) {
+    for fence in replica.shards().fences(epoch)? {
+        if !replica.shards().is_clean(epoch, &fence) {
             let pause = || -> Boxed<'_, ()> { Box::pin(coordinator.throttle_steps(1)) };
-            replica.remove_departed(epoch, &fence, pause).await?;
+            replica.shards().remove_departed(epoch, &fence, pause).await?;
         }
     }
     Ok(())

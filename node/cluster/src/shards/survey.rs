@@ -141,7 +141,11 @@ async fn read_partition(
         }
         // A replica that its peers do not trust yet returns no page. One with a corrupt row is repaired from the
         // others.
-        if let Ok(own) = coordinator.replica.scan_local(partition, &from, END_KEY, usize::MAX) {
+        if let Ok(own) = coordinator
+            .replica
+            .rows()
+            .scan_local(partition, &from, END_KEY, usize::MAX)
+        {
             rows.extend(scanned_rows(own.cells));
             bounds.extend(own.bound);
         }

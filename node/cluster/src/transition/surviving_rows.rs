@@ -63,6 +63,7 @@ pub async fn scan_remains(
         // The local rows are read directly, because no peer may be left to accept this incarnation.
         let own = coordinator
             .replica
+            .rows()
             .scan_local(partition, from, to, PAGE_ROWS as usize)
             .ok()?;
         surviving.add(scanned_rows(own.cells), own.bound);

@@ -67,7 +67,11 @@ pub(super) fn scan(
 
     // A local scan does not check the gate.
     let range = index.keys(GateState::default(), "", from, STEP_ROWS);
-    let page = replica.scan_versions(epoch, &range, below).map_err(internal)?.value;
+    let page = replica
+        .versions()
+        .scan_versions(epoch, &range, below)
+        .map_err(internal)?
+        .value;
     let mut candidates = Vec::new();
     for (name, snapshot) in page.keys {
         if name != range.from {

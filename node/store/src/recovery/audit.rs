@@ -99,7 +99,7 @@ impl Reconciler {
         for table in TABLES {
             let (mut next, end) = (Some(table.to_vec()), successor(table).unwrap_or_default());
             while let Some(from) = next {
-                let page = coordinator.replica.scan_local(partition, &from, &end, PAGE_ROWS);
+                let page = coordinator.replica.rows().scan_local(partition, &from, &end, PAGE_ROWS);
                 let page = page.map_err(|error| error.to_string())?;
                 let mut objects = Vec::new();
                 for (key, cell) in page.cells {

@@ -236,7 +236,7 @@ impl Calls {
     ) -> (CallReply, Option<ItemReply>) {
         if node == self.me {
             let at = RequestContext::of(&place.envelope(Call::Items));
-            return self.replica.serve_items_here(at, call, watch).await;
+            return self.replica.items().serve_items_here(at, call, watch).await;
         }
         if !self.supports(node, SINCE_ITEM_CALLS) {
             return (CallReply::Failed, None);

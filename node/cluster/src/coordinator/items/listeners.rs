@@ -153,7 +153,7 @@ impl Listeners {
 
     async fn listen(&self, node: NodeId, listen: Listen) -> Option<Fired> {
         if node == self.calls.me {
-            return Some(self.calls.replica.listen(listen).await);
+            return Some(self.calls.replica.items().listen(listen).await);
         }
         if !self.calls.supports(node, SINCE_ITEM_CALLS) {
             return None;

@@ -65,7 +65,7 @@ impl Calls {
             None => true,
         };
         match is_trusted && self.layouts().now().fenced().is_none() {
-            true => self.replica.report_usage(&request).await,
+            true => self.replica.rows().report_usage(&request).await,
             false => Default::default(),
         }
     }

@@ -24,7 +24,10 @@ impl Coordinator {
     /// replicas.
     pub(crate) fn local_fence(&self, partition: Partition, stored: &[u8]) -> Option<Fence> {
         shard::shard_of_row(stored)?;
-        self.replica.fence_of_row(self.replica.epoch(partition)?, stored).ok()?
+        self.replica
+            .shards()
+            .fence_of_row(self.replica.epoch(partition)?, stored)
+            .ok()?
     }
 
     /// The key of a stored row with its bucket's ID.

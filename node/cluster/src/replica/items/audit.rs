@@ -12,12 +12,12 @@ use trellis_spec::gate::Gate;
 use trellis_spec::row::{Blob, RowKey};
 use trellis_storage::{Batch, Change, SpaceClass};
 
+use super::ItemReplica;
 use super::sums::{Sums, digest};
 use super::tables::Loaded;
 use super::writer::{ItemWriter, sums_row};
 use crate::common::item_keys::{bucket_prefix_of, partition_prefix_of};
 use crate::common::keyspace::{CellsError, PREFIX_BYTES};
-use crate::replica::Replica;
 use crate::replica::fencing::{ReplicaError, RequestContext};
 use crate::wire::{decode, encode};
 
@@ -61,7 +61,7 @@ pub struct AuditStep {
     pub is_finished: bool,
 }
 
-impl Replica {
+impl ItemReplica<'_> {
     /// Audits the next page. `restart` abandons the audit in progress.
     pub fn audit_items(&self, at: RequestContext, restart: bool) -> Result<AuditStep, ReplicaError> {
         self.writing_items(at, |writer| {

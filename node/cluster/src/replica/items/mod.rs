@@ -88,7 +88,12 @@ impl Served {
     }
 }
 
-impl Replica {
+/// Serves the requests about a replica's K2V items.
+pub struct ItemReplica<'a> {
+    pub(super) replica: &'a Replica,
+}
+
+impl ItemReplica<'_> {
     /// Serves the body of a [`Call::Items`](trellis_spec::peer::Call::Items).
     #[boxed]
     pub(super) async fn serve_items_body(
@@ -114,12 +119,12 @@ impl Replica {
         call: &ItemCall,
         watch: Option<WatchId>,
     ) -> (CallReply, Option<ItemReply>) {
-        if !self.may_serve_here().await {
+        if !self.replica.may_serve_here().await {
             return (CallReply::Failed, None);
         }
         match self.serve_items(at, call, watch).await {
             Ok((call_reply, reply)) => (call_reply, Some(reply)),
-            Err(rejection) => (Box::pin(self.error_reply(rejection)).await, None),
+            Err(rejection) => (Box::pin(self.replica.error_reply(rejection)).await, None),
         }
     }
 
@@ -133,7 +138,7 @@ impl Replica {
         let served = match call {
             ItemCall::Item(key, request @ Request::Read(_)) => self.read_item(at, key, request)?,
             ItemCall::Item(key, request) => {
-                self.cells.ready().await?;
+                self.replica.cells.ready().await?;
                 self.change_item(at, key, request, watch)?
             }
             ItemCall::Scan(request) => self.scan_items(at, request)?,
@@ -143,7 +148,7 @@ impl Replica {
             ItemCall::Summary => self.summarize_items(at)?,
             ItemCall::Pull(request) => self.export_items(at, request)?,
         };
-        self.durable(served.written_at).await?;
+        self.replica.durable(served.written_at).await?;
         let call_reply = CallReply::Items {
             gate: served.gate,
             is_rejected: matches!(served.reply, ItemReply::Item(Response::Rejected(_))),
@@ -158,7 +163,10 @@ impl Replica {
 
     /// The number and size of the live items in one partition.
     pub(super) fn item_amount(&self, partition: Partition) -> Amount {
-        let total = self.epoch(partition).and_then(|epoch| self.tables(epoch).total().ok());
+        let total = self
+            .replica
+            .epoch(partition)
+            .and_then(|epoch| self.tables(epoch).total().ok());
         let counts = total.unwrap_or_default().totals.counts;
         Amount {
             rows: counts.entries,
@@ -170,7 +178,7 @@ impl Replica {
     fn read_item(&self, at: RequestContext, key: &[u8], request: &Request<Blob>) -> Result<Served, ReplicaError> {
         self.reading_items(at, |tables| {
             let Versioned { value, written_at } = tables.item(key)?;
-            let (me, item, values) = (self.layouts.now().peer.me, value.item, BTreeMap::new());
+            let (me, item, values) = (self.replica.layouts.now().peer.me, value.item, BTreeMap::new());
             let mut rows = ItemRows { item, values };
             tables.load_values(key, &mut rows, |dot| request.needs_bytes(me, dot))?;
             let reply = ItemReply::Item(Response::Values(rows.to_values()));
@@ -187,7 +195,7 @@ impl Replica {
     ) -> Result<Served, ReplicaError> {
         self.writing_items(at, |writer| {
             let (me, gate) = (
-                self.layouts.now().peer.me,
+                self.replica.layouts.now().peer.me,
                 self.item_gate(writer.tables, bucket_in(key))?,
             );
             let mut rows = writer.tables.rows_of(key)?;
@@ -216,11 +224,12 @@ impl Replica {
     }
 
     fn item_gate(&self, tables: Tables<'_>, bucket: BucketId) -> Result<Versioned<GateState>, CellsError> {
-        self.gate(tables.epoch, Some(&Address::item_gate(bucket, 0).key))
+        self.replica
+            .gate(tables.epoch, Some(&Address::item_gate(bucket, 0).key))
     }
 
     fn tables(&self, epoch: PartitionEpoch) -> Tables<'_> {
-        let rows = &*self.cells.rows;
+        let rows = &*self.replica.cells.rows;
         Tables { rows, epoch }
     }
 
@@ -230,8 +239,8 @@ impl Replica {
         at: RequestContext,
         work: impl FnOnce(Tables<'_>) -> Result<T, CellsError>,
     ) -> Result<T, ReplicaError> {
-        let _shared = self.items.partitions.share(at.partition);
-        Ok(work(self.tables(PartitionEpoch::of(&self.enter(at)?)))?)
+        let _shared = self.replica.items.partitions.share(at.partition);
+        Ok(work(self.tables(PartitionEpoch::of(&self.replica.enter(at)?)))?)
     }
 
     /// Admits a request, and runs `work` with exclusive access to the partition's items.
@@ -240,8 +249,8 @@ impl Replica {
         at: RequestContext,
         work: impl FnOnce(&mut ItemWriter<'_>) -> Result<T, CellsError>,
     ) -> Result<T, ReplicaError> {
-        let mut partitions = self.items.partitions.lock(at.partition);
-        let tables = self.tables(PartitionEpoch::of(&self.enter(at)?));
+        let mut partitions = self.replica.items.partitions.lock(at.partition);
+        let tables = self.tables(PartitionEpoch::of(&self.replica.enter(at)?));
         let state = match partitions.entry(at.partition) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(unknown) => unknown.insert(PartitionItems::load(tables)?),
@@ -249,7 +258,7 @@ impl Replica {
         if state.epoch != tables.epoch {
             *state = PartitionItems::load(tables)?;
         }
-        let watches = &self.items.watches;
+        let watches = &self.replica.items.watches;
         Ok(work(&mut ItemWriter { tables, state, watches })?)
     }
 }

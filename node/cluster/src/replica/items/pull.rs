@@ -12,13 +12,13 @@ use trellis_spec::quorum::{NodeId, ReplicaSets};
 use trellis_spec::row::{Blob, RowKey};
 use trellis_storage::SpaceClass;
 
+use super::ItemReplica;
 use super::Served;
 use super::message::{ItemReply, PullRequest, PulledItems, SourceState};
 use super::tables::{Loaded, LoadedPage, Tables};
 use super::writer::ItemWriter;
 use crate::common::amount::Amount;
 use crate::common::keyspace::CellsError;
-use crate::replica::Replica;
 use crate::replica::fencing::{ReplicaError, RequestContext};
 
 /// The maximum number of items in a page. Requests to the partition wait while a page is read or joined.
@@ -42,7 +42,7 @@ impl Snapshot {
     }
 }
 
-impl Replica {
+impl ItemReplica<'_> {
     pub(super) fn summarize_items(&self, at: RequestContext) -> Result<Served, ReplicaError> {
         self.writing_items(at, |writer| {
             Ok(Served::ungated(
@@ -53,9 +53,10 @@ impl Replica {
     }
 
     pub(super) fn export_items(&self, at: RequestContext, request: &PullRequest) -> Result<Served, ReplicaError> {
-        let mut pulled = self.reading_items(at, |tables| export(tables, request, self.limits.scan_max_bytes))?;
+        let mut pulled =
+            self.reading_items(at, |tables| export(tables, request, self.replica.limits.scan_max_bytes))?;
         self.writing_items(at, |writer| {
-            writer.state.pulled_at = Some(self.env.clock.monotonic());
+            writer.state.pulled_at = Some(self.replica.env.clock.monotonic());
             pulled.page.generation = writer.state.replica.generation();
             Ok(Served::ungated(ItemReply::Pulled(pulled), writer.state.written_at))
         })
@@ -92,7 +93,7 @@ impl Replica {
             let own = writer.source_state()?;
             // A source without rows or dots adds nothing and removes nothing.
             let is_blank = source.digest == 0 && source.summary.vector().is_empty();
-            let is_me = from == self.layouts.now().peer.me;
+            let is_me = from == self.replica.layouts.now().peer.me;
             let has_differences = !is_me && !is_blank && source.digest != own.digest;
             let summary = if is_me { own.summary } else { source.summary };
             let page = summary.page_without_differences();
@@ -146,7 +147,7 @@ impl Replica {
     /// Waits until everything that was imported is durable.
     pub(crate) async fn items_durable(&self, at: RequestContext) -> Result<(), ReplicaError> {
         let written_at = self.writing_items(at, |writer| Ok(writer.state.written_at))?;
-        self.durable(written_at).await
+        self.replica.durable(written_at).await
     }
 }
 

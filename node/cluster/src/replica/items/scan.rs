@@ -9,6 +9,7 @@ use trellis_spec::causal::{Marker, Value, VersionVector};
 use trellis_spec::row::Blob;
 use trellis_storage::{Position, Versioned};
 
+use super::ItemReplica;
 use super::Served;
 use super::message::{ItemReply, ScanRequest};
 use super::sums::Sums;
@@ -16,14 +17,13 @@ use super::tables::StoredItem;
 use super::watches::{WatchId, Watched};
 use crate::common::item_keys::{DirectedKey, ItemRange, bucket_in};
 use crate::common::keyspace::CellsError;
-use crate::replica::Replica;
 use crate::replica::fencing::{ReplicaError, RequestContext};
 use crate::wire::decode;
 
 /// The pause between two pages of a long search, in which the thread serves other requests.
 const PAGE_PAUSE: Duration = Duration::from_millis(1);
 
-impl Replica {
+impl ItemReplica<'_> {
     pub(super) fn scan_items(&self, at: RequestContext, request: &ScanRequest) -> Result<Served, ReplicaError> {
         let (mut vector, mut vector_at) = (VersionVector::default(), Position::default());
         if request.since.is_some() {
@@ -31,8 +31,8 @@ impl Replica {
                 Ok((writer.state.replica.vector().clone(), writer.state.written_at))
             })?;
         }
-        let (range, limit) = (&request.range, self.pull_limit(request.limit));
-        let has_content = request.content_from.contains(&self.layouts.now().peer.me);
+        let (range, limit) = (&request.range, self.replica.pull_limit(request.limit));
+        let has_content = request.content_from.contains(&self.replica.layouts.now().peer.me);
         self.reading_items(at, |tables| {
             let found = tables.directed(ITEMS, range, limit + 1)?;
             let (mut items, mut bound, mut bytes) = (Vec::<(Bytes, Vec<Value<Blob>>)>::new(), None, 0);
@@ -46,7 +46,7 @@ impl Replica {
                     let content: u64 = item.entries.values().filter_map(|entry| entry.length).sum();
                     bytes += key.len() + row.len() + content as usize;
                 }
-                if examined == limit || (bytes > self.limits.scan_max_bytes && !items.is_empty()) {
+                if examined == limit || (bytes > self.replica.limits.scan_max_bytes && !items.is_empty()) {
                     bound = Some(range.directed(&key));
                     break;
                 }
@@ -74,7 +74,7 @@ impl Replica {
     }
 
     pub(super) fn scan_index(&self, at: RequestContext, range: &ItemRange, limit: u32) -> Result<Served, ReplicaError> {
-        let limit = self.pull_limit(limit);
+        let limit = self.replica.pull_limit(limit);
         self.reading_items(at, |tables| {
             let Versioned { mut value, written_at } = tables.directed(PARTITION_KEY_SUMS, range, limit + 1)?;
             let bound = value.split_off(limit.min(value.len())).pop();
@@ -107,7 +107,7 @@ impl Replica {
         let mut request = ScanRequest {
             range: range.clone(),
             limit: u32::MAX,
-            content_from: vec![self.layouts.now().peer.me],
+            content_from: vec![self.replica.layouts.now().peer.me],
             since: Some(marker.clone()),
         };
         loop {
@@ -124,7 +124,7 @@ impl Replica {
                 Some(next) => request.range.advance_to(next),
                 None => return Ok(watching),
             }
-            self.sleep(PAGE_PAUSE).await;
+            self.replica.sleep(PAGE_PAUSE).await;
         }
     }
 }

@@ -8,9 +8,9 @@ use trellis_spec::gate::contents_are_dead;
 use trellis_spec::row::{BucketState, RowKey};
 use trellis_storage::SpaceClass;
 
+use super::ItemReplica;
 use super::tables::LoadedPage;
 use crate::common::item_keys::bucket_in;
-use crate::replica::Replica;
 use crate::replica::fencing::{ReplicaError, RequestContext};
 
 /// The number of items in one step.
@@ -29,7 +29,7 @@ pub(crate) struct SweepPage {
     pub next: Option<RowKey>,
 }
 
-impl Replica {
+impl ItemReplica<'_> {
     /// Finds the candidates in the page that starts at `from`, and prunes its early dots.
     pub(crate) fn sweep_items(
         &self,
@@ -69,7 +69,7 @@ impl Replica {
 
     fn prune_item(&self, at: RequestContext, key: &RowKey) -> Result<(), ReplicaError> {
         self.writing_items(at, |writer| {
-            let now = self.env.clock.monotonic();
+            let now = self.replica.env.clock.monotonic();
             if (writer.state.pulled_at).is_some_and(|pulled_at| now < pulled_at + SYNC_IDLE) {
                 return Ok(());
             }

@@ -9,21 +9,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use trellis_env::Env;
-use trellis_env::tags::message::WATCHES;
-use trellis_link::Message;
 use trellis_spec::layout::{Partition, View};
 use trellis_spec::row::RowKey;
 use trellis_storage::Position;
 
+use super::ItemReplica;
 use crate::common::item_keys::{ItemRange, partition_prefix_of};
 use crate::layouts::LayoutSnapshot;
-use crate::replica::Replica;
 use crate::replica::fencing::RequestContext;
-use crate::wire::{decode, encode};
 
 /// A session is discarded when its coordinator has not used it for this long.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(60);
@@ -195,49 +191,40 @@ impl Table {
     }
 }
 
-impl Replica {
+impl ItemReplica<'_> {
     /// Registers a watch, and returns the nonce of its session. The caller holds the partition's lock.
     pub(super) fn watch(&self, id: WatchId, at: RequestContext, subject: Watched) -> u64 {
-        let mut table = self.items.watches.table();
+        let mut table = self.replica.items.watches.table();
         table.by_prefix.entry(subject.prefix().clone()).or_default().insert(id);
         let watch = Watch {
             subject,
             partition: at.partition,
             view: at.view,
-            expires: self.env.clock.monotonic() + WATCH_MAX_AGE,
+            expires: self.replica.env.clock.monotonic() + WATCH_MAX_AGE,
         };
-        let session = table.session(id.session, &self.env);
+        let session = table.session(id.session, &self.replica.env);
         session.watches.insert(id.number, watch);
         let nonce = session.nonce;
         // The view may have advanced, and the other watches been checked, since the request was admitted.
-        if self.layouts.now().peer.knowledge.view(at.partition) != at.view {
+        if self.replica.layouts.now().peer.knowledge.view(at.partition) != at.view {
             table.fire(id);
         }
         nonce
     }
 
-    /// Serves a peer's [`Listen`], or returns `None` for any other message.
-    pub(in crate::replica) async fn serve_listen(&self, message: &Message) -> Option<Message> {
-        let listen = decode(message.head.strip_prefix(&[WATCHES])?).ok()?;
-        Some(Message {
-            head: encode(&self.listen(listen).await),
-            body: Bytes::new(),
-        })
-    }
-
     /// Waits until a watch of the session has fired, or the request's time is over.
     pub async fn listen(&self, listen: Listen) -> Fired {
-        let (watches, session) = (&self.items.watches, listen.session);
+        let (watches, session) = (&self.replica.items.watches, listen.session);
         let wakeup = {
             let mut table = watches.table();
-            table.discard_idle_sessions(self.env.clock.monotonic());
+            table.discard_idle_sessions(self.replica.env.clock.monotonic());
             (listen.finished.into_iter()).for_each(|number| table.remove(WatchId { session, number }));
-            table.fire_stale(session, &self.env, &self.layouts.now());
-            table.session(session, &self.env).wakeup.clone()
+            table.fire_stale(session, &self.replica.env, &self.replica.layouts.now());
+            table.session(session, &self.replica.env).wakeup.clone()
         };
         let fired = || {
             let mut table = watches.table();
-            let Session { nonce, fired, .. } = table.session(session, &self.env);
+            let Session { nonce, fired, .. } = table.session(session, &self.replica.env);
             let (nonce, watches) = (*nonce, fired.iter().copied().take(LISTED_MAX).collect());
             Fired { nonce, watches }
         };
@@ -246,7 +233,11 @@ impl Replica {
                 wakeup.notified().await;
             }
         };
-        let _ = self.env.timeout(Duration::from_millis(listen.wait_ms), waiting).await;
+        let _ = self
+            .replica
+            .env
+            .timeout(Duration::from_millis(listen.wait_ms), waiting)
+            .await;
         fired()
     }
 }

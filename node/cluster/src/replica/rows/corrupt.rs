@@ -12,7 +12,6 @@ use trellis_env::tags::table::{
 };
 use trellis_spec::derived;
 use trellis_spec::layout::Partition;
-use trellis_spec::quorum::NodeId;
 use trellis_spec::register::corrupt::{promises_without_body, raised_ceiling, restores};
 use trellis_spec::register::{Accepted, Cell, Fetch, Request};
 use trellis_spec::row::{Blob, BlockName, Row, RowKey};
@@ -130,20 +129,12 @@ impl Writer<'_> {
     }
 }
 
-impl Replica {
-    /// Whether no other replica of the partition can replace this one in a quorum.
-    pub(crate) fn is_sole_replica(&self, partition: Partition) -> bool {
-        self.sole_replica(partition) == Some(self.layouts.now().peer.me)
-    }
+/// Detects and repairs the corrupt rows of a replica.
+pub struct RowRepair<'a> {
+    pub(in crate::replica) replica: &'a Replica,
+}
 
-    /// The replica of a partition, if its oldest active layout has only one.
-    pub fn sole_replica(&self, partition: Partition) -> Option<NodeId> {
-        let known = self.layouts.now();
-        let knowledge = &known.peer.knowledge;
-        let replicas = knowledge.layout(knowledge.view(partition).lo)?.replicas(partition);
-        replicas.first().copied().filter(|_| replicas.len() == 1)
-    }
-
+impl RowRepair<'_> {
     /// Loads the part of a row that a request needs.
     pub(in crate::replica) fn load_for(
         &self,
@@ -156,9 +147,10 @@ impl Replica {
             Request::Prepare { .. } => Fetch::Full,
             Request::Write(_) | Request::WriteBack(_) | Request::Accept(_) => Fetch::Head,
         };
-        let needs_only_head = || promises_without_body::<_, NodeRules>(request, self.is_sole_replica(epoch.partition));
-        match self.cells.load(epoch, key, fetch) {
-            Err(error) if error.is_corrupt() && needs_only_head() => self.cells.load(epoch, key, Fetch::Head),
+        let needs_only_head =
+            || promises_without_body::<_, NodeRules>(request, self.replica.is_sole_replica(epoch.partition));
+        match self.replica.cells.load(epoch, key, fetch) {
+            Err(error) if error.is_corrupt() && needs_only_head() => self.replica.cells.load(epoch, key, Fetch::Head),
             loaded => loaded,
         }
     }
@@ -166,24 +158,29 @@ impl Replica {
     /// At most `limit` keys that the row store lists as corrupt, after the given one.
     pub(crate) fn corrupt_keys(&self, after: Option<&[u8]>, limit: usize) -> Result<Vec<Bytes>, CellsError> {
         let from = corrupt_key(&after.map(|after| [after, &[0]].concat()).unwrap_or_default());
-        let listed = self.cells.rows.scan(&from, &[CORRUPT_KEYS + 1], limit)?.value;
+        let listed = self.replica.cells.rows.scan(&from, &[CORRUPT_KEYS + 1], limit)?.value;
         Ok(listed.into_iter().map(|(key, _)| key.slice(1..)).collect())
     }
 
     /// Reads a listed key again, and removes it from the list unless it is still corrupt.
     pub(crate) fn examine(&self, stored: &[u8]) -> Result<Corrupt, CellsError> {
         let found = match register_of(stored) {
-            Some((epoch, key)) if self.epoch(epoch.partition) == Some(epoch) => self.examine_register(epoch, key)?,
+            Some((epoch, key)) if self.replica.epoch(epoch.partition) == Some(epoch) => {
+                self.examine_register(epoch, key)?
+            }
             // This node has left the partition.
             Some(_) => Corrupt::Resolved,
-            None => match self.cells.rows.get(stored) {
+            None => match self.replica.cells.rows.get(stored) {
                 Err(RowsError::Corrupt) => self.rewrite_local(stored)?,
                 found => found.map(|_| Corrupt::Resolved)?,
             },
         };
         if matches!(found, Corrupt::Resolved) {
             let unlisted = (corrupt_key(stored), Change::Remove);
-            self.cells.rows.apply_within(vec![unlisted], SpaceClass::Upkeep)?;
+            self.replica
+                .cells
+                .rows
+                .apply_within(vec![unlisted], SpaceClass::Upkeep)?;
         }
         Ok(found)
     }
@@ -192,15 +189,15 @@ impl Replica {
     fn rewrite_local(&self, stored: &[u8]) -> Result<Corrupt, CellsError> {
         let change = match stored.first() {
             Some(&(CEILINGS | DISAGREEMENTS | FLOORS | TALLIES)) => return self.rewrite_in_partition(stored),
-            Some(&LAYOUTS) if self.layouts.rewrite(stored)? => return Ok(Corrupt::Resolved),
+            Some(&LAYOUTS) if self.replica.layouts.rewrite(stored)? => return Ok(Corrupt::Resolved),
             // A mark has no effect while the block has a reference.
-            Some(&BLOCK_MARKS) => Change::Put(encode(&derived::mark(self.env.clock.wall_us()))),
+            Some(&BLOCK_MARKS) => Change::Put(encode(&derived::mark(self.replica.env.clock.wall_us()))),
             // The scrub starts over, the next start counts the usage again, and the date is recorded again.
             Some(&(SCRUB | COUNTED_AT | CLOCK)) => Change::Remove,
             Some(_) | None => return Ok(Corrupt::Other),
         };
         let row = (Bytes::copy_from_slice(stored), change);
-        self.cells.rows.apply_within(vec![row], SpaceClass::Upkeep)?;
+        self.replica.cells.rows.apply_within(vec![row], SpaceClass::Upkeep)?;
         Ok(Corrupt::Resolved)
     }
 
@@ -210,17 +207,17 @@ impl Replica {
             return Ok(Corrupt::Other);
         };
         let partition = Partition(u16::from_be_bytes([high, low]));
-        let mut rows = self.cells.lock(partition);
-        if self.cells.rows.get(stored).is_ok() {
+        let mut rows = self.replica.cells.lock(partition);
+        if self.replica.cells.rows.get(stored).is_ok() {
             return Ok(Corrupt::Resolved);
         }
-        let now_us = self.now_us().max(self.greatest_us());
+        let now_us = self.replica.now_us().max(self.replica.greatest_us());
         let change = match (table, epoch_of(stored)) {
             (CEILINGS, _) => {
-                let bound = derived::ceiling::<NodeRules>(now_us, self.skew_us());
+                let bound = derived::ceiling::<NodeRules>(now_us, self.replica.skew_us());
                 Change::Put(encode(rows.state.ceilings.current.entry(partition).or_insert(bound)))
             }
-            (_, Some(epoch)) if self.epoch(partition) != Some(epoch) => Change::Remove,
+            (_, Some(epoch)) if self.replica.epoch(partition) != Some(epoch) => Change::Remove,
             (TALLIES, Some(epoch)) => return rows.discard_counters(epoch).map(|()| Corrupt::Resolved),
             (FLOORS, _) => {
                 let watermark = derived::watermark::<NodeRules>(now_us, rows.ceiling(partition)?);
@@ -230,7 +227,7 @@ impl Replica {
             _ => Change::Put(encode(&())),
         };
         let row = (Bytes::copy_from_slice(stored), change);
-        self.cells.rows.apply_within(vec![row], SpaceClass::Upkeep)?;
+        self.replica.cells.rows.apply_within(vec![row], SpaceClass::Upkeep)?;
         Ok(Corrupt::Resolved)
     }
 
@@ -242,8 +239,8 @@ impl Replica {
         key: &[u8],
         value: Accepted<Row>,
     ) -> Result<(), CellsError> {
-        let mut rows = self.cells.lock(epoch.partition);
-        if self.has_lost_head(epoch, key) {
+        let mut rows = self.replica.cells.lock(epoch.partition);
+        if self.replica.versions().has_lost_head(epoch, key) {
             let (promised, accepted) = (value.ballot, Some(value));
             rows.replace(
                 epoch,
@@ -253,21 +250,21 @@ impl Replica {
                 SpaceClass::Upkeep,
             )?;
             rows.replaced_corrupt(epoch, key)?;
-            self.repairs.report_loss(&[epoch.partition]);
+            self.replica.repairs.report_loss(&[epoch.partition]);
         }
         Ok(())
     }
 
     fn examine_register(&self, epoch: PartitionEpoch, key: &[u8]) -> Result<Corrupt, CellsError> {
-        let mut rows = self.cells.lock(epoch.partition);
-        let head = match self.cells.load(epoch, key, Fetch::Head) {
+        let mut rows = self.replica.cells.lock(epoch.partition);
+        let head = match self.replica.cells.load(epoch, key, Fetch::Head) {
             Err(error) if error.is_corrupt() => {
-                let ceiling = rows.ceiling_of(epoch, key, self.env.clock.wall_us())?;
+                let ceiling = rows.ceiling_of(epoch, key, self.replica.env.clock.wall_us())?;
                 return Ok(Corrupt::Head(epoch, key.to_vec(), ceiling));
             }
             head => head?.value,
         };
-        match (self.cells.load(epoch, key, Fetch::Full), head.accepted) {
+        match (self.replica.cells.load(epoch, key, Fetch::Full), head.accepted) {
             (Err(error), Some(held)) if error.is_corrupt() => Ok(Corrupt::Body(epoch, key.to_vec(), held)),
             (Ok(whole), _) if whole.value.accepted.as_ref().is_some_and(is_altered) => {
                 Ok(Corrupt::Altered(epoch, key.to_vec()))
@@ -280,11 +277,16 @@ impl Replica {
     /// same applies to the copy of a version in the current row. `held` is the value of the row `key`.
     pub(in crate::replica) fn verify_body(&self, partition: Partition, key: &[u8], held: &Accepted<Row>) {
         let is_data = matches!(key.first(), Some(b'a' | b'o' | b'p' | b'v'));
-        let Some((epoch, row)) = self.epoch(partition).zip(held.content.live()).filter(|_| is_data) else {
+        let Some((epoch, row)) = self
+            .replica
+            .epoch(partition)
+            .zip(held.content.live())
+            .filter(|_| is_data)
+        else {
             return;
         };
         let altered_copy = row_with_copy(key, row).filter(|copy| {
-            let copy = self.cells.load(epoch, copy, Fetch::Full);
+            let copy = self.replica.cells.load(epoch, copy, Fetch::Full);
             copy.is_ok_and(|copy| copy.value.accepted.as_ref().is_some_and(is_altered))
         });
         for altered in is_altered(held)
@@ -295,7 +297,8 @@ impl Replica {
             tracing::error!(key = %altered.escape_ascii(), "an inline body does not match its digest; check the memory and the disk");
             let listed = corrupt_key(&physical(INLINE_BODIES, epoch, altered));
             // After a failure, the next read lists it.
-            let _ = (self.cells.rows).apply_within(vec![(listed, Change::Put(Bytes::new()))], SpaceClass::Upkeep);
+            let _ =
+                (self.replica.cells.rows).apply_within(vec![(listed, Change::Put(Bytes::new()))], SpaceClass::Upkeep);
         }
     }
 
@@ -306,8 +309,8 @@ impl Replica {
         key: &[u8],
         offered: &Accepted<Row>,
     ) -> Result<bool, CellsError> {
-        let _rows = self.cells.lock(epoch.partition);
-        let held = self.cells.load(epoch, key, Fetch::Head)?.value.accepted;
+        let _rows = self.replica.cells.lock(epoch.partition);
+        let held = self.replica.cells.load(epoch, key, Fetch::Head)?.value.accepted;
         let body = offered.content.live().and_then(|row| row.clone().detach());
         let Some(body) = body.filter(|_| held.is_some_and(|held| restores(&held, offered) && !is_altered(offered)))
         else {
@@ -318,11 +321,11 @@ impl Replica {
 
     /// Restores the inline body of a version from the current row of its key, or the reverse. Returns whether it did.
     pub(crate) fn restore_body_locally(&self, epoch: PartitionEpoch, key: &[u8]) -> Result<bool, CellsError> {
-        let _rows = self.cells.lock(epoch.partition);
-        let mut cell = self.cells.load(epoch, key, Fetch::Head)?.value;
+        let _rows = self.replica.cells.lock(epoch.partition);
+        let mut cell = self.replica.cells.load(epoch, key, Fetch::Head)?.value;
         let body = live_mut(&mut cell).and_then(|held| {
             let other = physical(INLINE_BODIES, epoch, &row_with_copy(key, held)?);
-            let body = self.cells.rows.get(&other).ok()?.value?;
+            let body = self.replica.cells.rows.get(&other).ok()?.value?;
             (held.body_digest() == Some(BlockName::of(&body))).then(|| Blob::from(&body[..]))
         });
         body.map_or(Ok(false), |body| self.store_body(epoch, key, &body).map(|()| true))
@@ -331,6 +334,11 @@ impl Replica {
     fn store_body(&self, epoch: PartitionEpoch, key: &[u8], body: &Blob) -> Result<(), CellsError> {
         let body = Change::Put(Bytes::copy_from_slice(body));
         let batch = vec![(physical(INLINE_BODIES, epoch, key), body)];
-        Ok(self.cells.rows.apply_within(batch, SpaceClass::Upkeep).map(drop)?)
+        Ok(self
+            .replica
+            .cells
+            .rows
+            .apply_within(batch, SpaceClass::Upkeep)
+            .map(drop)?)
     }
 }

@@ -8,19 +8,18 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use trellis_env::seeded::NodeRules;
-use trellis_spec::layout::{LayoutVersion, Partition, is_open};
+use trellis_spec::layout::Partition;
 use trellis_spec::peer::CallReply;
 use trellis_spec::register::{Cell, Fetch, Request};
 use trellis_spec::row::{Row, RowKey, is_purgeable};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::tombstone::{SyncActivity, floor_after_purge, may_purge, report};
-use trellis_spec::trace::{Openness, PurgeContext, PurgedRow, RaisedFloor, Record, ReportStep};
+use trellis_spec::trace::{PurgeContext, PurgedRow, RaisedFloor, Record, ReportStep};
 use trellis_storage::{Position, Versioned};
 
+use super::RowReplica;
 use crate::common::keyspace::{CellsError, PartitionEpoch};
-use crate::layouts::LayoutSnapshot;
 use crate::peers::trust::PeerTrust;
-use crate::replica::Replica;
 use crate::replica::fencing::{ReplicaError, RequestContext};
 
 /// The maximum number of rows in one report or purge request.
@@ -72,7 +71,7 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Replica {
+impl RowReplica<'_> {
     /// The purge watermark if the row is empty and the watermark is needed, and zero otherwise. A read needs it only
     /// for a trace, in which it distinguishes a purged row from a lost one.
     pub(in crate::replica) fn floor_under(
@@ -83,10 +82,10 @@ impl Replica {
         request: &Request<Row>,
     ) -> Result<Versioned<Stamp>, CellsError> {
         let is_read = matches!(request, Request::Read(_));
-        let is_needed = !is_read || self.recorder().is_some_and(|recorder| recorder.wants(key));
+        let is_needed = !is_read || self.replica.recorder().is_some_and(|recorder| recorder.wants(key));
         let (mut value, mut written_at) = (Stamp::ZERO, Position::default());
         if cell.accepted.is_none() && is_needed {
-            match self.cells().floor(epoch) {
+            match self.replica.cells().floor(epoch) {
                 // The reply to a read does not include the watermark, so the read neither waits nor fails for it.
                 Ok(floor) if is_read => value = floor.value.unwrap_or_default(),
                 Err(_) if is_read => {}
@@ -99,62 +98,26 @@ impl Replica {
         Ok(Versioned { value, written_at })
     }
 
-    /// Whether this node serves the rows of a partition's epoch.
-    pub(in crate::replica) fn is_open(
-        &self,
-        known: &LayoutSnapshot,
-        epoch: PartitionEpoch,
-    ) -> Result<bool, CellsError> {
-        let Openness { synced, raised } = self.openness(known, epoch)?;
-        Ok(is_open::<NodeRules>(epoch.entered, synced, raised))
-    }
-
-    /// The state that determines whether this node serves an epoch.
-    pub(in crate::replica) fn openness(
-        &self,
-        known: &LayoutSnapshot,
-        epoch: PartitionEpoch,
-    ) -> Result<Openness, CellsError> {
-        let PartitionEpoch { partition, entered } = epoch;
-        let synced = known.synced(partition, known.peer.me);
-        // Any stored watermark, even zero, was written by a sync after the node entered the partition.
-        let is_raised = synced < entered && self.cells().floor(epoch)?.value.is_some();
-        let raised = if is_raised { entered } else { LayoutVersion::default() };
-        Ok(Openness { synced, raised })
-    }
-
-    /// Whether this node has entered a partition but does not have its purge watermark yet.
-    pub fn is_entering(&self, partition: Partition) -> bool {
-        let known = self.layouts().now();
-        let entered = known.peer.knowledge.entered(known.peer.me, partition);
-        let is_closed = |entered| {
-            let epoch = PartitionEpoch { partition, entered };
-            // If the watermark is unreadable, let the request proceed and report the error.
-            self.is_open(&known, epoch).is_ok_and(|is_open| !is_open)
-        };
-        entered.is_some_and(is_closed)
-    }
-
     /// Whether this node serves the partition of a sync that runs under this view.
     pub(crate) fn has_opened(&self, at: RequestContext) -> Result<bool, ReplicaError> {
-        let epoch = PartitionEpoch::of(&self.enter(at)?);
-        Ok(self.is_open(&self.layouts().now(), epoch)?)
+        let epoch = PartitionEpoch::of(&self.replica.enter(at)?);
+        Ok(self.replica.is_open(&self.replica.layouts().now(), epoch)?)
     }
 
     /// Raises the purge watermark to the one that this node's sync received under this view. The node then serves the
     /// partition, so its gates and fences must already be durable.
     pub(crate) async fn raise_floor(&self, at: RequestContext, floor: Stamp) -> Result<(), ReplicaError> {
-        self.cells().ready().await?;
+        self.replica.cells().ready().await?;
         let position = self.raise_now(at, floor)?;
-        self.durable(position).await
+        self.replica.durable(position).await
     }
 
     fn raise_now(&self, at: RequestContext, floor: Stamp) -> Result<Position, ReplicaError> {
-        let mut rows = self.cells().lock(at.partition);
-        let epoch = PartitionEpoch::of(&self.enter(at)?);
-        let own = self.cells().floor(epoch)?;
+        let mut rows = self.replica.cells().lock(at.partition);
+        let epoch = PartitionEpoch::of(&self.replica.enter(at)?);
+        let own = self.replica.cells().floor(epoch)?;
         let is_higher = own.value.is_none_or(|own| own < floor) && floor > Stamp::ZERO;
-        if is_higher || !self.is_open(&self.layouts().now(), epoch)? {
+        if is_higher || !self.replica.is_open(&self.replica.layouts().now(), epoch)? {
             let position = rows.raise(epoch, floor)?;
             self.record_raised(epoch, floor, position);
             return Ok(position);
@@ -180,23 +143,23 @@ impl Replica {
             position = position.max(reported.written_at);
         }
         // The report is valid only under this view.
-        self.enter(at)?;
-        self.durable(position).await?;
+        self.replica.enter(at)?;
+        self.replica.durable(position).await?;
         Ok(CallReply::Reported(held))
     }
 
     /// Returns `None` if this node may not purge. Other replicas then keep their tombstones too, because repair would
     /// copy them back from this node.
     fn report_now(&self, at: RequestContext, keys: &[RowKey]) -> Result<Option<Versioned<Vec<Stamp>>>, ReplicaError> {
-        let _partition = self.cells().lock(at.partition);
-        let epoch = PartitionEpoch::of(&self.enter(at)?);
+        let _partition = self.replica.cells().lock(at.partition);
+        let epoch = PartitionEpoch::of(&self.replica.enter(at)?);
         let Some(grounds) = self.purge_context(at) else {
             return Ok(None);
         };
         let (mut value, mut written_at) = (Vec::with_capacity(keys.len()), Position::default());
         for key in keys {
-            let cell = self.cells().load(epoch, key, Fetch::Head)?;
-            let is_allowed = self.allows_purge(at, epoch, key)?;
+            let cell = self.replica.cells().load(epoch, key, Fetch::Head)?;
+            let is_allowed = self.replica.shards().allows_purge(at, epoch, key)?;
             value.push(if is_allowed { report(&cell.value) } else { Stamp::ZERO });
             written_at = written_at.max(cell.written_at);
         }
@@ -207,7 +170,7 @@ impl Replica {
     /// Purges those of the tombstones that this node may purge. All replicas have reported them under the request's
     /// view.
     pub async fn purge(&self, at: RequestContext, tombstones: &[(RowKey, Stamp)]) -> Result<CallReply, ReplicaError> {
-        self.cells().ready().await?;
+        self.replica.cells().ready().await?;
         if tombstones.len() > REQUEST_MAX_ROWS {
             return Ok(CallReply::Failed);
         }
@@ -216,21 +179,22 @@ impl Replica {
             let (purged, written_at) = self.purge_now(at, some)?;
             (count, position) = (count + purged, position.max(written_at));
         }
-        self.durable(position).await?;
+        self.replica.durable(position).await?;
         Ok(CallReply::Forgotten(count))
     }
 
     fn purge_now(&self, at: RequestContext, tombstones: &[(RowKey, Stamp)]) -> Result<(u32, Position), ReplicaError> {
-        let mut rows = self.cells().lock(at.partition);
-        let epoch = PartitionEpoch::of(&self.enter(at)?);
+        let mut rows = self.replica.cells().lock(at.partition);
+        let epoch = PartitionEpoch::of(&self.replica.enter(at)?);
         let Some(grounds) = self.purge_context(at) else {
             return Ok((0, Position::default()));
         };
-        let mut floor = self.cells().floor(epoch)?.value.unwrap_or_default();
+        let mut floor = self.replica.cells().floor(epoch)?.value.unwrap_or_default();
         let mut purged = Vec::new();
         for (key, tombstone) in tombstones {
-            let is_allowed = is_purgeable(key) && self.is_old(*tombstone) && self.allows_purge(at, epoch, key)?;
-            let cell = self.cells().load(epoch, key, Fetch::Head)?;
+            let is_allowed =
+                is_purgeable(key) && self.is_old(*tombstone) && self.replica.shards().allows_purge(at, epoch, key)?;
+            let cell = self.replica.cells().load(epoch, key, Fetch::Head)?;
             let raised = floor_after_purge::<Row, NodeRules>(&cell.value, floor, *tombstone);
             if let Some(raised) = raised.filter(|_| is_allowed) {
                 floor = raised;
@@ -249,15 +213,15 @@ impl Replica {
     /// The context in which this node may purge tombstones that were reported under this view; `None` if it may not.
     fn purge_context(&self, at: RequestContext) -> Option<PurgeContext> {
         // With a skewed clock, this node would misjudge the age of tombstones.
-        if self.standing().and_then(PeerTrust::clock_differs_us).is_some() {
+        if self.replica.standing().and_then(PeerTrust::clock_differs_us).is_some() {
             return None;
         }
-        let known = self.layouts().now();
+        let known = self.replica.layouts().now();
         let (me, knowledge) = (known.peer.me, &known.peer.knowledge);
         let grounds = PurgeContext {
             view: at.view,
             known_at: known.written_at.0,
-            syncs: self.active_pulls.of(at.partition),
+            syncs: self.replica.active_pulls.of(at.partition),
         };
         let activity = SyncActivity::of(grounds.syncs, known.synced(at.partition, me), known.newest());
         may_purge::<NodeRules>(knowledge, me, at.partition, at.view, activity).then_some(grounds)
@@ -266,14 +230,16 @@ impl Replica {
     /// Whether a tombstone is old enough by this node's clock, because the requester's clock may be ahead. A watermark
     /// near the present or in the future would reject the writes of clients.
     fn is_old(&self, tombstone: Stamp) -> bool {
-        let age_us = self.limits.tombstone_age_us();
-        tombstone.time.saturating_add(age_us / 2) <= self.dates().due_us
+        let age_us = self.replica.limits.tombstone_age_us();
+        tombstone.time.saturating_add(age_us / 2) <= self.replica.dates().due_us
     }
 
     /// The caller of this and the following functions holds the partition's lock, so that the trace has the order in
     /// which the rows and the watermark changed.
     fn record_reported(&self, epoch: PartitionEpoch, grounds: PurgeContext, keys: &[RowKey], held: &[Stamp]) {
-        let Some(recorder) = self.recorder() else { return };
+        let Some(recorder) = self.replica.recorder() else {
+            return;
+        };
         let all = keys.iter().zip(held);
         let wanted = all.filter(|(key, _)| recorder.wants(key));
         let held: Vec<(RowKey, Stamp)> = wanted.map(|(key, held)| (key.clone(), *held)).collect();
@@ -295,7 +261,9 @@ impl Replica {
         floor: Stamp,
         position: Position,
     ) {
-        let Some(recorder) = self.recorder() else { return };
+        let Some(recorder) = self.replica.recorder() else {
+            return;
+        };
         for (key, tombstone) in purged.iter().filter(|(key, _)| recorder.wants(key)) {
             recorder.record(&Record::Forgotten(PurgedRow {
                 partition: epoch.partition,
@@ -310,7 +278,7 @@ impl Replica {
     }
 
     fn record_raised(&self, epoch: PartitionEpoch, floor: Stamp, position: Position) {
-        if let Some(recorder) = self.recorder() {
+        if let Some(recorder) = self.replica.recorder() {
             recorder.record(&Record::Raised(RaisedFloor {
                 partition: epoch.partition,
                 entered: epoch.entered,

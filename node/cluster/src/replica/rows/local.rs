@@ -10,9 +10,9 @@ use trellis_spec::row::{Row, VersionedKey};
 use trellis_spec::version::{RowId, VersionId};
 use trellis_storage::{Position, Versioned};
 
+use super::RowReplica;
 use crate::common::keyspace::{CellsError, PartitionEpoch};
 use crate::inventory::due::Priority;
-use crate::replica::Replica;
 use crate::replica::fencing::{ReplicaError, RequestContext};
 use crate::replica::versions::loaded::LoadedKey;
 
@@ -30,7 +30,7 @@ struct LocalValue {
     is_legacy: bool,
 }
 
-impl Replica {
+impl RowReplica<'_> {
     pub(in crate::replica) async fn serve_local(
         &self,
         at: RequestContext,
@@ -48,14 +48,14 @@ impl Replica {
                 if let Response::Report { report, .. } = &response
                     && report.staleness_ms.is_none_or(|ms| ms > max_stale_ms / 2)
                 {
-                    self.repairs.due.add([at.partition], Priority::Routine);
+                    self.replica.repairs.due.add([at.partition], Priority::Routine);
                 }
-                self.durable(position).await?;
+                self.replica.durable(position).await?;
                 Ok(CallReply::Local(response))
             }
             Request::Confirm { key, ballot } => {
-                let mut rows = self.cells.lock(at.partition);
-                let epoch = PartitionEpoch::of(&self.enter(at)?);
+                let mut rows = self.replica.cells.lock(at.partition);
+                let epoch = PartitionEpoch::of(&self.replica.enter(at)?);
                 rows.state.ledgers.entry(epoch).or_default().confirm(key, ballot);
                 Ok(CallReply::Local(Response::Confirmed))
             }
@@ -70,10 +70,13 @@ impl Replica {
         gate: Option<&[u8]>,
         fetch: Fetch,
     ) -> Result<(Response, Position), ReplicaError> {
-        let state = self.cells.share(at.partition);
-        let epoch = PartitionEpoch::of(&self.enter(at)?);
-        self.check_row_fence(at, epoch, key)?;
-        let (gate, fence) = (self.gate(epoch, gate)?, self.fence_of_row(epoch, key)?);
+        let state = self.replica.cells.share(at.partition);
+        let epoch = PartitionEpoch::of(&self.replica.enter(at)?);
+        self.replica.shards().check_row_fence(at, epoch, key)?;
+        let (gate, fence) = (
+            self.replica.gate(epoch, gate)?,
+            self.replica.shards().fence_of_row(epoch, key)?,
+        );
         let empty = Ledger::default();
         let ledger = state.ledgers.get(&epoch).map_or(&empty, |ledger| ledger);
         let held = match VersionedKey::of_row(key, 0) {
@@ -99,7 +102,7 @@ impl Replica {
         fetch: Fetch,
         ledger: &Ledger,
     ) -> Result<Versioned<LocalValue>, CellsError> {
-        let Versioned { value, written_at } = self.cells.load(epoch, key, fetch)?;
+        let Versioned { value, written_at } = self.replica.cells.load(epoch, key, fetch)?;
         let value = LocalValue {
             is_confirmed: is_row_confirmed(ledger, key, &value),
             cell: value,
@@ -117,7 +120,7 @@ impl Replica {
         ledger: &Ledger,
     ) -> Result<Versioned<LocalValue>, CellsError> {
         let body = (fetch == Fetch::Full).then_some(RowId::Current);
-        let mut loaded = LoadedKey::load(&self.cells, epoch, key, body)?;
+        let mut loaded = LoadedKey::load(&self.replica.cells, epoch, key, body)?;
         let agrees = Some(loaded.agrees()?);
         let is_legacy = loaded.rows.current.accepted.is_none();
         let row = match is_legacy {
@@ -145,9 +148,9 @@ impl Replica {
 
     /// Records the start of a comparison in the ledger. Returns `None` for a partition of blocks, which has no ledger.
     pub(crate) fn start_comparison(&self, partition: Partition) -> Option<StartedComparison> {
-        let mut rows = (!self.is_of_blocks(partition)).then(|| self.cells.lock(partition))?;
-        let (epoch, started_ms) = (self.epoch(partition)?, self.ledger_ms());
-        let fences = self.fences(epoch).ok()?.into_iter();
+        let mut rows = (!self.replica.is_of_blocks(partition)).then(|| self.replica.cells.lock(partition))?;
+        let (epoch, started_ms) = (self.replica.epoch(partition)?, self.ledger_ms());
+        let fences = self.replica.shards().fences(epoch).ok()?.into_iter();
         let fences = fences.map(|fence| (fence.shard, fence.version)).collect();
         let ledger = rows.state.ledgers.entry(epoch).or_default();
         ledger.start_comparison(started_ms, fences);
@@ -156,14 +159,17 @@ impl Replica {
 
     /// Whether this replica has purged a tombstone of the partition since its comparison started.
     pub(crate) fn has_purged_during_comparison(&self, partition: Partition) -> bool {
-        let rows = self.cells.lock(partition);
-        let ledger = self.epoch(partition).and_then(|epoch| rows.state.ledgers.get(&epoch));
+        let rows = self.replica.cells.lock(partition);
+        let ledger = self
+            .replica
+            .epoch(partition)
+            .and_then(|epoch| rows.state.ledgers.get(&epoch));
         ledger.is_some_and(|ledger| ledger.has_purged_during_comparison())
     }
 
     /// Records a successful comparison in the ledger; see [`Ledger::finish_comparison`].
     pub(crate) fn finish_comparison(&self, started: &StartedComparison, differing: LeafSet, newest: &Fences) {
-        let mut rows = self.cells.lock(started.epoch.partition);
+        let mut rows = self.replica.cells.lock(started.epoch.partition);
         if let Some(ledger) = rows.state.ledgers.get_mut(&started.epoch) {
             ledger.finish_comparison::<NodeRules>(started.started_ms, self.ledger_ms(), differing, newest);
         }
@@ -171,7 +177,7 @@ impl Replica {
 
     /// The clock that measures staleness. Writes continue elsewhere while this machine is suspended.
     fn ledger_ms(&self) -> u64 {
-        u64::try_from(self.env.clock.monotonic_with_suspend().as_millis()).unwrap_or(u64::MAX)
+        u64::try_from(self.replica.env.clock.monotonic_with_suspend().as_millis()).unwrap_or(u64::MAX)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Both ends of copying rows and block references to a new owner, or to a replica that is missing some.
+//! Both ends of copying rows to a new owner, or to a replica that is missing some.
 //!
 //! Keys are not ordered by digest leaf, so the rows of a leaf are found by scanning. A request for some leaves examines
 //! many more rows than it returns, to avoid one message per row.
@@ -8,19 +8,17 @@ use std::time::Duration;
 
 use trellis_env::seeded::{NodeFlaw, NodeRules, lacks};
 use trellis_spec::digest::leaves::{Extent, Leaf, LeafSet};
-use trellis_spec::layout::{Partition, Pulled};
+use trellis_spec::layout::Pulled;
 use trellis_spec::peer::CallReply;
 use trellis_spec::register::{Accepted, Copied, Fetch};
-use trellis_spec::row::{BlockName, Row, RowKey, VersionId, gate_of};
+use trellis_spec::row::{Row, RowKey, gate_of};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::trace::{PageOf, Record};
 use trellis_storage::{Position, Versioned};
 
+use super::RowReplica;
 use super::scan::Page;
-use crate::blocks::block_store::BlockStoreError;
-use crate::blocks::presence::LocalReference;
 use crate::common::keyspace::PartitionEpoch;
-use crate::replica::Replica;
 use crate::replica::cells::Range;
 use crate::replica::cells::reserve;
 use crate::replica::cells::writer::{Mark, RowChange};
@@ -29,11 +27,11 @@ use crate::replica::versions;
 use crate::wire::encode;
 
 /// The number of rows or references that are examined before other tasks can run.
-const STEP: usize = 500;
-const BETWEEN_STEPS: Duration = Duration::from_millis(1);
+pub(in crate::replica) const STEP: usize = 500;
+pub(in crate::replica) const BETWEEN_STEPS: Duration = Duration::from_millis(1);
 /// The maximum number of steps for one reply, which must arrive within the requester's straggler timeout
 /// (`limits.patience_ms`).
-const STEPS_MAX: usize = 8;
+pub(in crate::replica) const STEPS_MAX: usize = 8;
 
 /// The result of copying a row to this replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,7 +46,7 @@ pub enum CopyOutcome {
     Promised(Stamp),
 }
 
-impl Replica {
+impl RowReplica<'_> {
     /// Returns a page of rows to another owner. Its view is adopted first, so every change under an older view is
     /// visible.
     pub(crate) async fn pull(
@@ -59,19 +57,23 @@ impl Replica {
         limit: u32,
     ) -> Result<CallReply, ReplicaError> {
         let epoch = {
-            let _rows = self.cells.lock(at.partition);
-            PartitionEpoch::of(&self.enter(at)?)
+            let _rows = self.replica.cells.lock(at.partition);
+            PartitionEpoch::of(&self.replica.enter(at)?)
         };
-        let limit = self.pull_limit(limit);
+        let limit = self.replica.pull_limit(limit);
         let (page_recorder, first) = (self.page_recorder(&at.partition.0.to_be_bytes()), from.clone());
         let range = match extent {
-            Extent::Everything => self.cells.scan(epoch, &from, None, limit, self.limits.scan_max_bytes)?,
+            Extent::Everything => {
+                self.replica
+                    .cells
+                    .scan(epoch, &from, None, limit, self.replica.limits.scan_max_bytes)?
+            }
             Extent::Leaves(leaves) => self.pick(epoch, leaves, from, limit).await?,
         };
         // Read the watermark after the rows, so that it covers the tombstones that were purged from them.
-        let floor = self.cells.floor(epoch)?;
-        let (shown, admitted) = self.enter_for(at, &first)?;
-        self.durable(range.written_at.max(floor.written_at)).await?;
+        let floor = self.replica.cells.floor(epoch)?;
+        let (shown, admitted) = self.replica.enter_for(at, &first)?;
+        self.replica.durable(range.written_at.max(floor.written_at)).await?;
         let Range { cells, bound } = range.value;
         let sends_rows = !lacks(NodeFlaw::EmptyPulls);
         let pulled = Pulled {
@@ -105,20 +107,20 @@ impl Replica {
         let (mut bound, mut written_at) = (Some(from), Position::default());
         'steps: for _ in 0..STEPS_MAX {
             let Some(from) = bound.take() else { break };
-            let step = self.cells.scan(epoch, &from, None, STEP, usize::MAX)?;
+            let step = self.replica.cells.scan(epoch, &from, None, STEP, usize::MAX)?;
             (bound, written_at) = (step.value.bound, written_at.max(step.written_at));
             for (key, cell) in step.value.cells {
                 if !leaves.has(Leaf::of(&key)) {
                     continue;
                 }
                 bytes += key.len() + encode(&cell).len();
-                if cells.len() == limit || (bytes > self.limits.scan_max_bytes && !cells.is_empty()) {
+                if cells.len() == limit || (bytes > self.replica.limits.scan_max_bytes && !cells.is_empty()) {
                     bound = Some(key);
                     break 'steps;
                 }
                 cells.push((key, cell));
             }
-            self.sleep(BETWEEN_STEPS).await;
+            self.replica.sleep(BETWEEN_STEPS).await;
         }
         let value = Range { cells, bound };
         Ok(Versioned { value, written_at })
@@ -131,17 +133,17 @@ impl Replica {
         key: &[u8],
         held: &Accepted<Row>,
     ) -> Result<CopyOutcome, ReplicaError> {
-        self.cells.ready().await?;
+        self.replica.cells.ready().await?;
         let partition = at.partition;
-        let mut rows = self.cells.lock(partition);
-        let epoch = PartitionEpoch::of(&self.enter(at)?);
-        if !self.admits_copy(at, epoch, key)? {
+        let mut rows = self.replica.cells.lock(partition);
+        let epoch = PartitionEpoch::of(&self.replica.enter(at)?);
+        if !self.replica.shards().admits_copy(at, epoch, key)? {
             return Ok(CopyOutcome::Held);
         }
         let Versioned {
             value: cell,
             written_at,
-        } = self.cells.load(epoch, key, Fetch::Head)?;
+        } = self.replica.cells.load(epoch, key, Fetch::Head)?;
         let copied = match at.is_frozen() {
             true => cell.merge(held),
             false => cell.copy::<NodeRules>(held),
@@ -149,7 +151,7 @@ impl Replica {
         match copied {
             Copied::Held => {
                 // A client's write may have stored it just now, and may not be durable yet.
-                self.copied.fetch_max(written_at.0, Ordering::Relaxed);
+                self.replica.copied.fetch_max(written_at.0, Ordering::Relaxed);
                 Ok(CopyOutcome::Held)
             }
             Copied::Promised(above) => Ok(CopyOutcome::Promised(above)),
@@ -157,12 +159,15 @@ impl Replica {
             Copied::Taken(changed) => {
                 let (room, gate) = (
                     reserve::for_value(held, &cell),
-                    self.gate(epoch, gate_of(key).as_deref())?,
+                    self.replica.gate(epoch, gate_of(key).as_deref())?,
                 );
                 let position = match versions::versioned_row(key, gate.value.gate) {
                     None => rows.replace(epoch, key, &cell, changed, room)?,
                     Some((versioned, row)) => {
-                        let disagrees = self.disagrees_with(epoch, (&versioned, row), &changed)?;
+                        let disagrees = self
+                            .replica
+                            .versions()
+                            .disagrees_with(epoch, (&versioned, row), &changed)?;
                         let mark = Mark {
                             key: &versioned,
                             disagrees,
@@ -170,17 +175,17 @@ impl Replica {
                         rows.replace_all(epoch, vec![RowChange::new(key, cell, changed)], Some(mark), room)?
                     }
                 };
-                self.copied.fetch_max(position.0, Ordering::Relaxed);
-                if let Some(recorder) = self.recorder().filter(|recorder| recorder.wants(key)) {
+                self.replica.copied.fetch_max(position.0, Ordering::Relaxed);
+                if let Some(recorder) = self.replica.recorder().filter(|recorder| recorder.wants(key)) {
                     recorder.record(&Record::Copied {
                         partition,
                         entered: epoch.entered,
                         key: key.to_vec(),
                     });
                 }
-                self.note_stamp(held.ballot);
+                self.replica.note_stamp(held.ballot);
                 if held.content.live().is_some_and(|row| row.fence().is_some()) {
-                    self.shards.fences.changed();
+                    self.replica.shards.fences.changed();
                 }
                 Ok(CopyOutcome::Taken)
             }
@@ -189,55 +194,7 @@ impl Replica {
 
     /// Waits until all rows that were copied so far are durable.
     pub(crate) async fn copies_durable(&self) -> Result<(), ReplicaError> {
-        let copied = Position(self.copied.load(Ordering::Relaxed));
-        self.durable(copied).await
-    }
-
-    /// Returns a page of references to another owner. A reference that is stored later under an older view is not
-    /// acknowledged.
-    pub(crate) async fn pull_references(
-        &self,
-        at: RequestContext,
-        extent: &Extent,
-        after: Option<(BlockName, VersionId)>,
-        limit: u32,
-    ) -> Result<CallReply, ReplicaError> {
-        self.enter(at)?;
-        self.durable(Position::default()).await?;
-        let limit = self.pull_limit(limit);
-        let picked = self.pick_references(at.partition, extent, after, limit).await;
-        self.enter(at)?;
-        let (found, next) = picked?;
-        let found = found.into_iter().map(LocalReference::into_pulled).collect();
-        Ok(CallReply::References { found, next })
-    }
-
-    /// At most `limit` references of an extent that follow `after`, and the position at which to continue.
-    async fn pick_references(
-        &self,
-        partition: Partition,
-        extent: &Extent,
-        mut after: Option<(BlockName, VersionId)>,
-        limit: usize,
-    ) -> Result<(Vec<LocalReference>, Option<(BlockName, VersionId)>), BlockStoreError> {
-        let mut found: Vec<LocalReference> = Vec::new();
-        for _ in 0..STEPS_MAX {
-            let step = STEP.min(limit - found.len());
-            let (step, next) = self
-                .block_store
-                .local_references(partition, after, step, extent)
-                .await?;
-            found.extend(step);
-            after = next;
-            if after.is_none() || found.len() == limit {
-                break;
-            }
-            self.sleep(BETWEEN_STEPS).await;
-        }
-        Ok((found, after))
-    }
-
-    pub(in crate::replica) fn pull_limit(&self, requested: u32) -> usize {
-        self.limits.scan_max_rows.min(requested as usize).max(1)
+        let copied = Position(self.replica.copied.load(Ordering::Relaxed));
+        self.replica.durable(copied).await
     }
 }

@@ -7,8 +7,8 @@ use trellis_spec::register::Cell;
 use trellis_spec::row::{Row, RowKey};
 use trellis_spec::trace::{FencingInput, PageOf, PageStep, Reading, Record, Shape};
 
+use super::RowReplica;
 use crate::common::keyspace::{CellsError, PartitionEpoch};
-use crate::replica::Replica;
 use crate::replica::cells::Range;
 use crate::replica::cells::summary::Listable;
 use crate::replica::fencing::{ReplicaError, RequestContext};
@@ -55,26 +55,27 @@ impl PageRecorder<'_> {
     }
 }
 
-impl Replica {
+impl RowReplica<'_> {
     /// Prepares to record a page, if tracing is enabled and its sample includes the key `chosen_by`.
     pub(super) fn page_recorder(&self, chosen_by: &[u8]) -> Option<PageRecorder<'_>> {
-        let recorder = self.recorder().filter(|recorder| recorder.wants(chosen_by))?;
+        let recorder = self.replica.recorder().filter(|recorder| recorder.wants(chosen_by))?;
         let durable = recorder.durable_so_far();
         Some(PageRecorder { recorder, durable })
     }
 
     /// The local rows of a range, durable or not. For diagnostics only: no protocol may depend on them.
     pub fn scan_local(&self, partition: Partition, from: &[u8], to: &[u8], limit: usize) -> Result<Range, CellsError> {
-        let Some(epoch) = self.epoch(partition) else {
+        let Some(epoch) = self.replica.epoch(partition) else {
             return Ok(Range {
                 cells: Vec::new(),
                 bound: None,
             });
         };
-        let limit = self.limits.scan_max_rows.min(limit);
+        let limit = self.replica.limits.scan_max_rows.min(limit);
         let range = self
+            .replica
             .cells
-            .scan(epoch, from, Some(to), limit, self.limits.scan_max_bytes)?;
+            .scan(epoch, from, Some(to), limit, self.replica.limits.scan_max_bytes)?;
         Ok(range.value)
     }
 
@@ -88,17 +89,18 @@ impl Replica {
         gate_key: Option<&[u8]>,
     ) -> Result<CallReply, ReplicaError> {
         let page_recorder = self.page_recorder(from);
-        let (_, admitted) = self.enter_for(at, from)?;
+        let (_, admitted) = self.replica.enter_for(at, from)?;
         let epoch = PartitionEpoch::of(&admitted);
-        let limit = self.limits.scan_max_rows.min(limit as usize).max(1);
+        let limit = self.replica.limits.scan_max_rows.min(limit as usize).max(1);
         // Read the gate first: if it is closed, every write that it ever admitted is visible to the scan.
-        let gate = self.gate(epoch, gate_key)?;
-        let range = self
-            .cells
-            .scan_as::<V>(epoch, from, Some(to), limit, self.limits.scan_max_bytes)?;
+        let gate = self.replica.gate(epoch, gate_key)?;
+        let range =
+            self.replica
+                .cells
+                .scan_as::<V>(epoch, from, Some(to), limit, self.replica.limits.scan_max_bytes)?;
         // Rows that were read after a newer view or fence took effect must not be sent under the older one.
-        let (shown, admitted) = self.enter_for(at, from)?;
-        self.check_row_fence(at, epoch, from)?;
+        let (shown, admitted) = self.replica.enter_for(at, from)?;
+        self.replica.shards().check_row_fence(at, epoch, from)?;
         let read = page_recorder.as_ref().and_then(|page_recorder| {
             let page = Page {
                 from,
@@ -121,7 +123,7 @@ impl Replica {
             }
             page_recorder.record(step);
         }
-        self.durable(range.written_at.max(gate.written_at)).await?;
+        self.replica.durable(range.written_at.max(gate.written_at)).await?;
         Ok(V::into_reply(Scanned {
             rows,
             bound: range.value.bound,

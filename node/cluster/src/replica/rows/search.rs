@@ -14,8 +14,8 @@ use trellis_spec::row::{Address, Object, Row, RowKey, successor};
 use trellis_spec::search::{Chunker, Hit, Request, Response, is_boundary};
 use trellis_storage::Position;
 
+use super::RowReplica;
 use crate::common::keyspace::{CellsError, PartitionEpoch, end_of, physical};
-use crate::replica::Replica;
 use crate::replica::cells::summary::{StoredObject, read_object, summarize};
 use crate::replica::fencing::{ReplicaError, RequestContext};
 use crate::wire::{DecodeError, decode};
@@ -69,7 +69,7 @@ struct Candidate<'a> {
     head: &'a Head<'a>,
 }
 
-impl Replica {
+impl RowReplica<'_> {
     /// The chunks of a range, from its start up to the first limit that the scan reaches.
     pub(in crate::replica) async fn search(
         &self,
@@ -82,10 +82,10 @@ impl Replica {
         let range = &request.range;
         let gate_key = Address::gate(range.bucket, range.shard).key;
         if range.gate.gate.is_versioned() {
-            self.adopt_gate(at, &gate_key, range.gate).await?;
+            self.replica.versions().adopt_gate(at, &gate_key, range.gate).await?;
         }
-        let epoch = PartitionEpoch::of(&self.enter(at)?);
-        let gate = self.gate(epoch, Some(&gate_key))?;
+        let epoch = PartitionEpoch::of(&self.replica.enter(at)?);
+        let gate = self.replica.gate(epoch, Some(&gate_key))?;
         let mut scan = Scan {
             filter,
             chunker: Chunker::new(range.from.clone()),
@@ -94,10 +94,10 @@ impl Replica {
             limit: Work {
                 rows: SCAN_MAX_ROWS,
                 matches: range.limit as usize,
-                bytes: self.limits.scan_max_bytes,
+                bytes: self.replica.limits.scan_max_bytes,
             },
         };
-        let deadline = self.env.clock.monotonic() + SCAN_MAX_TIME;
+        let deadline = self.replica.env.clock.monotonic() + SCAN_MAX_TIME;
         let (mut from, mut written_at) = (Bytes::from(range.from.clone()), gate.written_at);
         let bound = loop {
             let batch = self.read_batch(epoch, request, &from)?;
@@ -106,20 +106,20 @@ impl Replica {
                 (None, Some(next)) => from = next,
                 (stopped_at, _) => break stopped_at,
             }
-            if self.env.clock.monotonic() >= deadline {
+            if self.replica.env.clock.monotonic() >= deadline {
                 scan.limit.rows = 0;
             }
             yield_now().await;
         };
         // Rows that were read after a newer view or fence took effect must not be sent under the older one.
-        self.enter(at)?;
-        self.check_fence(at, epoch, range.bucket)?;
-        self.durable(written_at).await?;
+        self.replica.enter(at)?;
+        self.replica.shards().check_fence(at, epoch, range.bucket)?;
+        self.replica.durable(written_at).await?;
         let (chunks, gate) = (scan.chunker.finish(bound), gate.value.gate);
         Ok(CallReply::Searched(Response { chunks, gate }))
     }
 
-    /// Reads the tables in the same order as [`list_current`](Self::list_current).
+    /// Reads the tables in the same order as `VersionReplica::list_current`.
     fn read_batch(&self, epoch: PartitionEpoch, request: &Request, from: &[u8]) -> Result<Batch, CellsError> {
         let range = &request.range;
         let (mut bound, mut written_at) = (None::<Bytes>, Position::default());
@@ -127,7 +127,7 @@ impl Replica {
             let row = |key: &[u8]| physical(table, epoch, &[head, key].concat());
             let end = request.end.clone().or_else(|| successor(&range.prefix));
             let (end, skipped) = (end.map_or_else(|| end_of(&row(&[])), |end| row(&end)), row(&[]).len());
-            let mut found = self.cells.rows.scan(&row(from), &end, BATCH_ROWS + 1)?;
+            let mut found = self.replica.cells.rows.scan(&row(from), &end, BATCH_ROWS + 1)?;
             found.value.iter_mut().for_each(|(key, _)| key.advance(skipped));
             let next = found.value.get(BATCH_ROWS).map(|(key, _)| key.clone());
             bound = bound.take().into_iter().chain(next).min();

@@ -11,8 +11,8 @@ use trellis_spec::peer::CallReply;
 use trellis_spec::row::RowKey;
 use trellis_storage::Position;
 
+use super::RowReplica;
 use crate::common::keyspace::{CellsError, PartitionEpoch};
-use crate::replica::Replica;
 use crate::replica::cells::writer::Writer;
 use crate::replica::fencing::{ReplicaError, RequestContext};
 
@@ -97,7 +97,7 @@ impl Writer<'_> {
     }
 }
 
-impl Replica {
+impl RowReplica<'_> {
     /// Summarises the tombstones at the start of a range, at most `limit` of them.
     pub(in crate::replica) async fn summarize_tombstones(
         &self,
@@ -106,7 +106,7 @@ impl Replica {
         to: &RowKey,
         limit: u64,
     ) -> Result<CallReply, ReplicaError> {
-        let epoch = PartitionEpoch::of(&self.enter(at)?);
+        let epoch = PartitionEpoch::of(&self.replica.enter(at)?);
         let first = from.clone();
         let mut skipped = CachedRun {
             end: from,
@@ -114,18 +114,19 @@ impl Replica {
         };
         let until = loop {
             let step = self
+                .replica
                 .cells
                 .lock(at.partition)
                 .skip_tombstones(epoch, &mut skipped, to, limit)?;
             // Rows that were read after a newer view or fence took effect must not be sent under the older one.
-            self.enter(at)?;
-            self.check_row_fence(at, epoch, &first)?;
+            self.replica.enter(at)?;
+            self.replica.shards().check_row_fence(at, epoch, &first)?;
             match step {
                 ControlFlow::Break(until) => break until,
                 ControlFlow::Continue(()) => yield_now().await,
             }
         };
-        self.durable(skipped.written_at).await?;
+        self.replica.durable(skipped.written_at).await?;
         let tombstones = skipped.tombstones;
         Ok(CallReply::Deleted(TombstoneRun { tombstones, until }))
     }

@@ -4,14 +4,13 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use trellis_env::tags::message::USAGE;
 use trellis_link::Message;
 use trellis_spec::causal::index::Totals;
 use trellis_spec::layout::{LayoutMark, Partition, View};
 use trellis_spec::row::BucketId;
 
+use super::RowReplica;
 use crate::common::keyspace::PartitionEpoch;
-use crate::replica::Replica;
 use crate::replica::cells::counters::UsageCounters;
 use crate::replica::fencing::{ReplicaError, RequestContext};
 use crate::wire::{decode, encode};
@@ -30,22 +29,21 @@ pub(crate) type UsageReports = Vec<Option<Vec<UsageCounters>>>;
 /// sender's shard map, the query has missed a shard. It is the body of the response, which earlier versions ignore.
 pub(crate) type MapVersions = BTreeMap<BucketId, u64>;
 
-impl Replica {
-    /// Serves a peer's usage query. Returns `None` for any other message.
-    pub(in crate::replica) async fn serve_usage(&self, message: &Message) -> Option<Message> {
-        let request = decode(message.head.strip_prefix(&[USAGE])?);
-        let (reports, versions) = match request {
+impl RowReplica<'_> {
+    /// Serves a peer's usage query, given without its tag.
+    pub(in crate::replica) async fn serve_usage(&self, encoded: &[u8]) -> Message {
+        let (reports, versions) = match decode(encoded) {
             Ok(request) => self.report_usage(&request).await,
             Err(_) => Default::default(),
         };
-        Some(Message {
+        Message {
             head: encode(&reports),
             body: if versions.is_empty() {
                 Bytes::new()
             } else {
                 encode(&versions)
             },
-        })
+        }
     }
 
     pub(crate) async fn report_usage(&self, request: &UsageRequest) -> (UsageReports, MapVersions) {
@@ -71,18 +69,18 @@ impl Replica {
         versions: &mut MapVersions,
     ) -> Result<Option<Vec<UsageCounters>>, ReplicaError> {
         let (epoch, counters) = {
-            let mut rows = self.cells.lock(at.partition);
-            let epoch = PartitionEpoch::of(&self.enter(at)?);
+            let mut rows = self.replica.cells.lock(at.partition);
+            let epoch = PartitionEpoch::of(&self.replica.enter(at)?);
             (epoch, rows.counters(epoch, buckets)?)
         };
         let Some(mut counters) = counters else { return Ok(None) };
         // A K2V item with a live value counts as an object.
         for (usage, bucket) in counters.value.iter_mut().zip(buckets) {
-            if let Some(fence) = self.fence(epoch, *bucket)? {
+            if let Some(fence) = self.replica.shards().fence(epoch, *bucket)? {
                 let version = versions.entry(fence.bucket).or_default();
                 *version = fence.version.max(*version);
             }
-            let items = self.item_sums(epoch, *bucket)?;
+            let items = self.replica.items().item_sums(epoch, *bucket)?;
             let Totals { counts, digest } = items.value.totals;
             *usage = usage.plus(UsageCounters {
                 objects: counts.entries,
@@ -92,7 +90,7 @@ impl Replica {
             });
             counters.written_at = counters.written_at.max(items.written_at);
         }
-        self.durable(counters.written_at).await?;
+        self.replica.durable(counters.written_at).await?;
         Ok(Some(counters.value))
     }
 }

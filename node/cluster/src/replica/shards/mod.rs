@@ -45,7 +45,12 @@ impl RequestContext {
     }
 }
 
-impl Replica {
+/// Serves the requests about a replica's shards, and checks other requests against their fences.
+pub struct ShardReplica<'a> {
+    pub(super) replica: &'a Replica,
+}
+
+impl ShardReplica<'_> {
     /// Makes everything in a request's header durable, and returns the context in which to serve the request.
     pub(super) async fn enter_shard(
         &self,
@@ -53,19 +58,25 @@ impl Replica {
         header: &Header,
     ) -> Result<RequestContext, ReplicaError> {
         let Header { fence, floor, gate } = header;
-        let epoch = PartitionEpoch::of(&self.enter(at)?);
+        let epoch = PartitionEpoch::of(&self.replica.enter(at)?);
         if gate.gate.is_versioned() {
-            self.adopt_gate(at, &Address::gate(fence.shard, 0).key, *gate).await?;
+            self.replica
+                .versions()
+                .adopt_gate(at, &Address::gate(fence.shard, 0).key, *gate)
+                .await?;
         }
-        if *floor > Stamp::ZERO && self.cells.floor(epoch)?.value < Some(*floor) {
-            self.raise_floor(at, *floor).await?;
+        if *floor > Stamp::ZERO && self.replica.cells.floor(epoch)?.value < Some(*floor) {
+            self.replica.rows().raise_floor(at, *floor).await?;
         }
         let mut stored = self.stored_fence(epoch, fence.shard)?;
         if fence.replaces::<NodeRules>(stored.value.as_ref()) {
-            self.copy(at, &Fence::key(fence.shard), &row_of(fence)).await?;
+            self.replica
+                .rows()
+                .copy(at, &Fence::key(fence.shard), &row_of(fence))
+                .await?;
             stored = self.stored_fence(epoch, fence.shard)?;
         }
-        self.durable(stored.written_at).await?;
+        self.replica.durable(stored.written_at).await?;
         at.fence = Some((fence.shard, fence.version));
         Ok(at)
     }
@@ -77,21 +88,21 @@ impl Replica {
 
     /// All local fences of a partition, except corrupt ones.
     pub fn fences(&self, epoch: PartitionEpoch) -> Result<Vec<Fence>, CellsError> {
-        if self.rows_format() < SINCE_SHARDS {
+        if self.replica.rows_format() < SINCE_SHARDS {
             return Ok(Vec::new());
         }
-        let rows = self.cells.keys(epoch, b"f", b"g", usize::MAX)?;
+        let rows = self.replica.cells.keys(epoch, b"f", b"g", usize::MAX)?;
         let shards = rows.iter().filter_map(|row| Fence::shard_of(row));
         Ok(shards.filter_map(|shard| self.fence(epoch, shard).ok()?).collect())
     }
 
     fn stored_fence(&self, epoch: PartitionEpoch, shard: ShardId) -> Result<Versioned<Option<Fence>>, CellsError> {
         // The format is raised before the first fence is stored, so a node without shards needs no lookup.
-        if self.rows_format() < SINCE_SHARDS {
+        if self.replica.rows_format() < SINCE_SHARDS {
             let (value, written_at) = (None, Position::default());
             return Ok(Versioned { value, written_at });
         }
-        let Versioned { value, written_at } = self.cells.load(epoch, &Fence::key(shard), Fetch::Head)?;
+        let Versioned { value, written_at } = self.replica.cells.load(epoch, &Fence::key(shard), Fetch::Head)?;
         let value = match value.accepted.map(|held| held.content) {
             Some(Content::Value(Row::Fence(fence))) => Some(fence),
             Some(Content::Value(_) | Content::Tombstone) | None => None,

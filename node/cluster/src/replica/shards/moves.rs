@@ -9,8 +9,8 @@ use trellis_spec::row::{Row, RowKey};
 use trellis_spec::shard::{CopyResult, Request, Response, accepts_copies};
 use trellis_storage::Position;
 
+use super::ShardReplica;
 use crate::common::keyspace::PartitionEpoch;
-use crate::replica::Replica;
 use crate::replica::cells::Range;
 use crate::replica::fencing::{ReplicaError, RequestContext};
 use crate::replica::rows::pull::CopyOutcome;
@@ -21,19 +21,19 @@ const FETCHED_MAX_BYTES: usize = 768 << 10;
 /// Other tasks run after this many rows have been copied.
 const COPIES_PER_YIELD: usize = 32;
 
-impl Replica {
+impl ShardReplica<'_> {
     pub(in crate::replica) async fn serve_move(
         &self,
         at: RequestContext,
         request: Request,
     ) -> Result<CallReply, ReplicaError> {
-        let epoch = PartitionEpoch::of(&self.enter(at)?);
+        let epoch = PartitionEpoch::of(&self.replica.enter(at)?);
         let response = match (request, at.fence) {
             (Request::Floor, Some((shard, _))) => {
                 self.check_fence(at, epoch, shard)?;
-                let floor = self.cells.floor(epoch)?;
-                self.durable(floor.written_at).await?;
-                self.copies_durable().await?;
+                let floor = self.replica.cells.floor(epoch)?;
+                self.replica.durable(floor.written_at).await?;
+                self.replica.rows().copies_durable().await?;
                 Response::Floor(floor.value.unwrap_or_default())
             }
             (Request::Pull { from, to }, Some(_)) => Response::Pulled(self.pull_range(at, epoch, &from, &to).await?),
@@ -58,7 +58,7 @@ impl Replica {
                 _,
             ) => Response::Cut(self.find_cut(at, shard, &keys, upper_permille).await?),
             (Request::Wake, _) => {
-                self.shards.requested_moves.changed();
+                self.replica.shards.requested_moves.changed();
                 Response::Awake
             }
         };
@@ -66,7 +66,7 @@ impl Replica {
     }
 
     fn accepts_copies(&self, epoch: PartitionEpoch) -> bool {
-        let known = self.layouts.now();
+        let known = self.replica.layouts.now();
         accepts_copies::<NodeRules>(epoch.entered, known.synced(epoch.partition, known.peer.me))
     }
 
@@ -78,13 +78,13 @@ impl Replica {
         from: &[u8],
         to: &[u8],
     ) -> Result<Pulled<RowKey, Row>, ReplicaError> {
-        let (limit, max_bytes) = (self.limits.scan_max_rows, self.limits.scan_max_bytes);
-        let range = self.cells.scan(epoch, from, Some(to), limit, max_bytes)?;
-        let floor = self.cells.floor(epoch)?;
+        let (limit, max_bytes) = (self.replica.limits.scan_max_rows, self.replica.limits.scan_max_bytes);
+        let range = self.replica.cells.scan(epoch, from, Some(to), limit, max_bytes)?;
+        let floor = self.replica.cells.floor(epoch)?;
         // Under a newer view or fence, the rows may have been removed during the scan.
-        self.enter(at)?;
+        self.replica.enter(at)?;
         self.check_row_fence(at, epoch, from)?;
-        self.durable(range.written_at.max(floor.written_at)).await?;
+        self.replica.durable(range.written_at.max(floor.written_at)).await?;
         let (Range { cells: rows, bound }, floor) = (range.value, floor.value.unwrap_or_default());
         Ok(Pulled { rows, bound, floor })
     }
@@ -97,7 +97,7 @@ impl Replica {
         let mut results = Vec::with_capacity(rows.len());
         for some in rows.chunks(COPIES_PER_YIELD) {
             for (key, held) in some {
-                results.push(match self.copy(at, key, held).await? {
+                results.push(match self.replica.rows().copy(at, key, held).await? {
                     CopyOutcome::Held | CopyOutcome::Taken => CopyResult::Stored,
                     CopyOutcome::NeedsBody => CopyResult::NeedsBody,
                     CopyOutcome::Promised(_) => CopyResult::Promised,
@@ -105,7 +105,7 @@ impl Replica {
             }
             yield_now().await;
         }
-        self.copies_durable().await?;
+        self.replica.rows().copies_durable().await?;
         Ok(results)
     }
 
@@ -117,7 +117,7 @@ impl Replica {
     ) -> Result<Vec<Option<Accepted<Row>>>, ReplicaError> {
         let (mut rows, mut bytes, mut written_at) = (Vec::new(), 0, Position::default());
         for key in keys {
-            let held = match self.cells.load(epoch, key, Fetch::Full) {
+            let held = match self.replica.cells.load(epoch, key, Fetch::Full) {
                 Err(error) if error.is_corrupt() => None,
                 loaded => {
                     let loaded = loaded?;
@@ -131,7 +131,7 @@ impl Replica {
             }
             rows.push(held);
         }
-        self.durable(written_at).await?;
+        self.replica.durable(written_at).await?;
         Ok(rows)
     }
 }

@@ -8,16 +8,16 @@ use trellis_env::tags::table::DISAGREEMENTS;
 use trellis_spec::shard::{Fence, TABLES, row_range};
 use trellis_storage::{Change, SpaceClass};
 
+use super::ShardReplica;
 use crate::common::keyspace::{CellsError, PartitionEpoch, end_of, physical};
-use crate::replica::Replica;
 
 /// The number of rows that are removed in one batch, under the partition's lock.
 const BATCH_ROWS: usize = 128;
 
-impl Replica {
+impl ShardReplica<'_> {
     /// Whether no departed row is left. None can appear later, because the fence keeps them out.
     pub fn is_clean(&self, epoch: PartitionEpoch, fence: &Fence) -> bool {
-        let clean = self.shards.clean.lock().unwrap_or_else(PoisonError::into_inner);
+        let clean = self.replica.shards.clean.lock().unwrap_or_else(PoisonError::into_inner);
         fence.departed::<NodeRules>().is_none() || clean.get(&(epoch, fence.shard)) == Some(&fence.version)
     }
 
@@ -34,26 +34,26 @@ impl Replica {
         for table in TABLES {
             let (mut from, to) = row_range(table, fence.shard, &departed);
             loop {
-                self.cells.ready().await?;
-                let keys = self.cells.keys(epoch, &from, &to, BATCH_ROWS)?;
+                self.replica.cells.ready().await?;
+                let keys = self.replica.cells.keys(epoch, &from, &to, BATCH_ROWS)?;
                 let Some(last) = keys.last() else { break };
                 from.clone_from(last);
-                self.cells.lock(epoch.partition).remove(epoch, &keys)?;
+                self.replica.cells.lock(epoch.partition).remove(epoch, &keys)?;
                 pause().await;
             }
         }
         let marks = physical(DISAGREEMENTS, epoch, &fence.shard.0);
         let from = [&marks[..], &departed.from].concat();
         loop {
-            let keys = self.cells.rows.keys(&from, &end_of(&marks), BATCH_ROWS)?.value;
+            let keys = self.replica.cells.rows.keys(&from, &end_of(&marks), BATCH_ROWS)?.value;
             if keys.is_empty() {
                 break;
             }
             let batch = keys.into_iter().map(|key| (key, Change::Remove)).collect();
-            self.cells.rows.apply_within(batch, SpaceClass::Upkeep)?;
+            self.replica.cells.rows.apply_within(batch, SpaceClass::Upkeep)?;
             pause().await;
         }
-        let mut clean = self.shards.clean.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut clean = self.replica.shards.clean.lock().unwrap_or_else(PoisonError::into_inner);
         clean.insert((epoch, fence.shard), fence.version);
         Ok(())
     }

@@ -11,8 +11,8 @@ use trellis_spec::row::{Row, RowKey};
 use trellis_spec::shard::{Cut, KeySpan, ShardId, position, row_range, separator, shard_of_row};
 use trellis_spec::stamp::Stamp;
 
+use super::ShardReplica;
 use crate::common::keyspace::PartitionEpoch;
-use crate::replica::Replica;
 use crate::replica::digest::BETWEEN_STEPS;
 use crate::replica::fencing::{ReplicaError, RequestContext};
 
@@ -47,11 +47,17 @@ pub(in crate::replica) fn count(sizes: &mut Sizes, key: &[u8], before: &Cell<Row
     }
 }
 
-impl Replica {
+impl ShardReplica<'_> {
     /// The size of each shard in a partition. It is empty until the partition has been read after the start.
     pub(crate) fn shard_sizes(&self, epoch: PartitionEpoch) -> BTreeMap<ShardId, u64> {
         let mut shards = BTreeMap::new();
-        for ((shard, _), size) in self.cells.lock(epoch.partition).sizes(epoch).unwrap_or_default() {
+        for ((shard, _), size) in self
+            .replica
+            .cells
+            .lock(epoch.partition)
+            .sizes(epoch)
+            .unwrap_or_default()
+        {
             *shards.entry(shard).or_default() += size;
         }
         shards
@@ -64,13 +70,13 @@ impl Replica {
         shard: ShardId,
     ) -> Result<BTreeMap<u8, u64>, ReplicaError> {
         loop {
-            let epoch = PartitionEpoch::of(&self.enter(at)?);
-            let sizes = self.cells.lock(at.partition).sizes(epoch);
+            let epoch = PartitionEpoch::of(&self.replica.enter(at)?);
+            let sizes = self.replica.cells.lock(at.partition).sizes(epoch);
             if let Some(sizes) = sizes {
                 let tables = sizes.range((shard, 0)..=(shard, u8::MAX));
                 return Ok(tables.map(|((_, table), size)| (*table, *size)).collect());
             }
-            self.tree(at, DigestScope::Everything).await?;
+            self.replica.digests().tree(at, DigestScope::Everything).await?;
         }
     }
 
@@ -89,8 +95,12 @@ impl Replica {
         let (mut from, to) = row_range(table, shard, keys);
         let mut profile = Profile::new(size / CANDIDATES);
         loop {
-            let epoch = PartitionEpoch::of(&self.enter(at)?);
-            let page = self.cells.scan(epoch, &from, Some(&to), STEP_ROWS, usize::MAX)?.value;
+            let epoch = PartitionEpoch::of(&self.replica.enter(at)?);
+            let page = self
+                .replica
+                .cells
+                .scan(epoch, &from, Some(&to), STEP_ROWS, usize::MAX)?
+                .value;
             for (row, cell) in &page.cells {
                 profile.add(position(row), row_size(row, cell.accepted.as_ref()), cell.ballot());
             }
@@ -98,7 +108,7 @@ impl Replica {
                 Some(bound) => from = bound,
                 None => return Ok(profile.cut(upper_permille)),
             }
-            self.sleep(BETWEEN_STEPS).await;
+            self.replica.sleep(BETWEEN_STEPS).await;
         }
     }
 }

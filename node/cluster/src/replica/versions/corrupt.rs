@@ -12,11 +12,11 @@ use trellis_spec::stamp::Stamp;
 use trellis_spec::version::{Response, RowId, VersionId};
 use trellis_storage::{Position, SpaceClass, Versioned};
 
+use super::VersionReplica;
 use super::VersionRequest;
 use super::convert::{map_cell, row_of, version_of};
 use super::loaded::mark_of;
 use crate::common::keyspace::{CellsError, PartitionEpoch, physical};
-use crate::replica::Replica;
 use crate::replica::cells::writer::{Mark, RowChange, Writer};
 
 /// The other row that can hold the same inline body as this one, whose head is `held`.
@@ -42,7 +42,7 @@ fn cell_under(ballot: Stamp, content: Content<Row>) -> Cell<Row> {
     }
 }
 
-impl Replica {
+impl VersionReplica<'_> {
     /// Serves a request that discards a version whose metadata is lost. Returns `None` for all other requests and rows.
     pub(super) fn discard_version(
         &self,
@@ -56,12 +56,21 @@ impl Replica {
             return Ok(None);
         }
         let row = key.version(id).key;
-        let (is_lost, is_sole) = (self.has_lost_head(epoch, &row), self.is_sole_replica(epoch.partition));
+        let (is_lost, is_sole) = (
+            self.has_lost_head(epoch, &row),
+            self.replica.is_sole_replica(epoch.partition),
+        );
         if !discards_version::<_, NodeRules>(request, is_lost, is_sole) {
             return Ok(None);
         }
-        let cell = substitute::<_, NodeRules>(writer.ceiling_of(epoch, &row, self.env.clock.wall_us())?);
-        let rejected = rejection::<_, NodeRules>((&cell, Stamp::ZERO), gate, self.now_us(), self.skew_us(), request);
+        let cell = substitute::<_, NodeRules>(writer.ceiling_of(epoch, &row, self.replica.env.clock.wall_us())?);
+        let rejected = rejection::<_, NodeRules>(
+            (&cell, Stamp::ZERO),
+            gate,
+            self.replica.now_us(),
+            self.replica.skew_us(),
+            request,
+        );
         let Served { reply, changed } = match rejected {
             Some(reply) => Served { reply, changed: None },
             None => cell.serve::<NodeRules>(Stamp::ZERO, request),
@@ -80,20 +89,24 @@ impl Replica {
         let Some((key, RowId::Version(id))) = VersionedKey::of_row(row, 0) else {
             return Ok(());
         };
-        let (mut writer, current) = (self.cells.lock(epoch.partition), key.row(RowId::Current).key);
+        let (mut writer, current) = (self.replica.cells.lock(epoch.partition), key.row(RowId::Current).key);
         if !self.has_lost_head(epoch, row) || self.has_lost_head(epoch, &current) {
             return Ok(());
         }
-        let mark = self.cells.rows.get(&physical(DISAGREEMENTS, epoch, &mark_of(&key)));
+        let mark = self
+            .replica
+            .cells
+            .rows
+            .get(&physical(DISAGREEMENTS, epoch, &mark_of(&key)));
         let agreed = mark.is_ok_and(|mark| mark.value.is_none());
-        let held = self.cells.load(epoch, &current, Fetch::Head)?.value.accepted;
+        let held = self.replica.cells.load(epoch, &current, Fetch::Head)?.value.accepted;
         let copy = held.as_ref().and_then(|held| version_of(held.content.live()?.clone()));
         let Some(version) = copy.and_then(|copy| derived::version::<_, NodeRules>(id, copy, agreed)) else {
             return Ok(());
         };
         let mut restored = row_of(version);
         for source in [row, &current[..]] {
-            let body = self.cells.rows.get(&physical(INLINE_BODIES, epoch, source));
+            let body = self.replica.cells.rows.get(&physical(INLINE_BODIES, epoch, source));
             let body = body.ok().and_then(|body| body.value);
             if let Some(body) = body.filter(|body| restored.body_digest() == Some(BlockName::of(body))) {
                 restored.attach(Blob::from(&body[..]));
@@ -110,7 +123,7 @@ impl Replica {
         let Some((key, RowId::Current)) = VersionedKey::of_row(row, 0) else {
             return Ok(());
         };
-        let mut writer = self.cells.lock(epoch.partition);
+        let mut writer = self.replica.cells.lock(epoch.partition);
         if self.has_lost_head(epoch, row) {
             let tombstone = cell_under(ballot, Content::Tombstone);
             self.replace_lost_head(&mut writer, epoch, &key, row, tombstone)?;
@@ -129,12 +142,12 @@ impl Replica {
         let change = RowChange::new(row, Cell::default(), after);
         let position = writer.replace_all(epoch, vec![change], Some(Mark::disagreeing(key)), SpaceClass::Upkeep)?;
         writer.replaced_corrupt(epoch, row)?;
-        self.repairs.report_loss(&[epoch.partition]);
+        self.replica.repairs.report_loss(&[epoch.partition]);
         Ok(position)
     }
 
     pub(in crate::replica) fn has_lost_head(&self, epoch: PartitionEpoch, row: &[u8]) -> bool {
-        let head = self.cells.load(epoch, row, Fetch::Head);
+        let head = self.replica.cells.load(epoch, row, Fetch::Head);
         head.is_err_and(|error| error.is_corrupt())
     }
 }

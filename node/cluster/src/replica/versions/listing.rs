@@ -13,10 +13,10 @@ use trellis_spec::version::page::{CurrentPage, VersionsPage};
 use trellis_spec::version::{KeyRows, RowId, Window};
 use trellis_storage::{Position, Versioned};
 
+use super::VersionReplica;
 use super::convert::{map_cell, map_snapshot, version_of};
 use super::loaded::{LoadedKey, after_version};
 use crate::common::keyspace::{CellsError, PREFIX_BYTES, PartitionEpoch, end_of, physical};
-use crate::replica::Replica;
 use crate::replica::cells::Range;
 use crate::replica::cells::summary::{Listable, summarize};
 use crate::replica::fencing::{ReplicaError, RequestContext};
@@ -32,7 +32,7 @@ type MarkedKeys = (Vec<RowKey>, Option<RowKey>);
 /// versions.
 const TABLE_PREFIX_BYTES: usize = 17;
 
-impl Replica {
+impl VersionReplica<'_> {
     /// A page of current versions.
     pub(in crate::replica) async fn list_current<V: Listable>(
         &self,
@@ -44,10 +44,12 @@ impl Replica {
         let marks = self.scan_marks(epoch, range)?;
         let nulls = self.scan_table::<V>(epoch, range, BucketId::objects_from, None)?;
         let currents = self.scan_table::<V>(epoch, range, BucketId::currents_from, None)?;
-        self.enter(at)?;
-        self.check_fence(at, epoch, range.bucket)?;
+        self.replica.enter(at)?;
+        self.replica.shards().check_fence(at, epoch, range.bucket)?;
         let written_at = [gate.written_at, marks.written_at, nulls.written_at, currents.written_at];
-        self.durable(written_at.into_iter().max().unwrap_or_default()).await?;
+        self.replica
+            .durable(written_at.into_iter().max().unwrap_or_default())
+            .await?;
 
         let object_key = |mut row: RowKey| row.split_off(TABLE_PREFIX_BYTES);
         let (disagreeing, marks_bound) = marks.value;
@@ -73,9 +75,9 @@ impl Replica {
     ) -> Result<CallReply, ReplicaError> {
         let (epoch, gate) = self.enter_range(at, range).await?;
         let Versioned { value, written_at } = self.scan_versions(epoch, range, below)?;
-        self.enter(at)?;
-        self.check_fence(at, epoch, range.bucket)?;
-        self.durable(written_at.max(gate.written_at)).await?;
+        self.replica.enter(at)?;
+        self.replica.shards().check_fence(at, epoch, range.bucket)?;
+        self.replica.durable(written_at.max(gate.written_at)).await?;
         let keys = value.keys.into_iter();
         let keys = keys.map(|(key, snapshot)| (key, map_snapshot(snapshot, |object| summarize(&object))));
         let (keys, bound, gate) = (keys.collect(), value.bound, gate.value.gate);
@@ -90,8 +92,8 @@ impl Replica {
     ) -> Result<(PartitionEpoch, Versioned<GateState>), ReplicaError> {
         let gate_key = Address::gate(range.bucket, range.shard).key;
         self.adopt_gate(at, &gate_key, range.gate).await?;
-        let epoch = PartitionEpoch::of(&self.enter(at)?);
-        Ok((epoch, self.gate(epoch, Some(&gate_key))?))
+        let epoch = PartitionEpoch::of(&self.replica.enter(at)?);
+        Ok((epoch, self.replica.gate(epoch, Some(&gate_key))?))
     }
 
     /// The local rows of the keys in a range, durable or not. For the first key, only versions below `below` are
@@ -109,7 +111,7 @@ impl Replica {
         };
         let decode = |row: &[u8]| VersionedKey::of_row(row, range.shard).ok_or(DecodeError::NoObject);
         // Each key's snapshot must show its rows at one instant.
-        let _shared = self.cells.share(epoch.partition);
+        let _shared = self.replica.cells.share(epoch.partition);
         let start = below.map(|below| after_version(&key_named(range.from.clone()), below));
         let tables = [
             self.scan_table::<Row>(epoch, range, BucketId::versions_from, start)?,
@@ -156,7 +158,7 @@ impl Replica {
             if below.is_some() || cut.is_some() {
                 // Agreement can depend on rows outside the page.
                 let key = key_named(key.clone());
-                let mut loaded = LoadedKey::load(&self.cells, epoch, &key, None)?;
+                let mut loaded = LoadedKey::load(&self.replica.cells, epoch, &key, None)?;
                 snapshot.agrees = loaded.agrees()?;
                 written_at = written_at.max(loaded.written_at);
             }
@@ -177,9 +179,11 @@ impl Replica {
         let from = start.unwrap_or_else(|| table(range.bucket, &range.from));
         let to = successor(&table(range.bucket, &range.prefix));
         // A current row and a null version can accompany every version.
-        let max_bytes = self.limits.scan_max_bytes.div_ceil(2);
-        let limit = self.pull_limit(range.limit);
-        self.cells.scan_as(epoch, &from, to.as_deref(), limit, max_bytes)
+        let max_bytes = self.replica.limits.scan_max_bytes.div_ceil(2);
+        let limit = self.replica.pull_limit(range.limit);
+        self.replica
+            .cells
+            .scan_as(epoch, &from, to.as_deref(), limit, max_bytes)
     }
 
     /// The marked keys of a range.
@@ -188,7 +192,7 @@ impl Replica {
         const MARKS_MAX: usize = 128;
         let mark = |key: &[u8]| physical(DISAGREEMENTS, epoch, &[&range.bucket.0[..], key].concat());
         let (from, to) = (mark(&range.from), end_of(&mark(&range.prefix)));
-        let Versioned { value, written_at } = self.cells.rows.scan(&from, &to, MARKS_MAX + 1)?;
+        let Versioned { value, written_at } = self.replica.cells.rows.scan(&from, &to, MARKS_MAX + 1)?;
         let object_key = |(mark, _): (bytes::Bytes, _)| mark[PREFIX_BYTES + range.bucket.0.len()..].to_vec();
         let mut keys: Vec<RowKey> = value.into_iter().map(object_key).collect();
         let bound = keys.get(MARKS_MAX).cloned();

@@ -44,7 +44,12 @@ pub(super) fn versioned_row(row: &[u8], gate: Gate) -> Option<(VersionedKey, Row
     }
 }
 
-impl Replica {
+/// Serves the requests about a replica's versioned keys.
+pub struct VersionReplica<'a> {
+    pub(super) replica: &'a Replica,
+}
+
+impl VersionReplica<'_> {
     /// Serves a request about one key.
     pub(super) async fn key(
         &self,
@@ -56,7 +61,7 @@ impl Replica {
         let gate_key = Address::gate(key.bucket, key.shard).key;
         let is_read = matches!(request, Request::Scan(_) | Request::Row(_, RowRequest::Read(_)));
         if !is_read {
-            self.cells.ready().await?;
+            self.replica.cells.ready().await?;
         }
         // The gate is usually up to date, and is then read only once.
         let mut is_outdated = false;
@@ -64,11 +69,11 @@ impl Replica {
             if is_outdated {
                 Box::pin(self.adopt_gate(at, &gate_key, carried)).await?;
             }
-            let _shared = is_read.then(|| self.cells.share(at.partition));
-            let mut writer = (!is_read).then(|| self.cells.lock(at.partition));
-            let epoch = PartitionEpoch::of(&self.enter(at)?);
-            self.check_fence(at, epoch, key.bucket)?;
-            let gate = self.gate(epoch, Some(&gate_key))?;
+            let _shared = is_read.then(|| self.replica.cells.share(at.partition));
+            let mut writer = (!is_read).then(|| self.replica.cells.lock(at.partition));
+            let epoch = PartitionEpoch::of(&self.replica.enter(at)?);
+            self.replica.shards().check_fence(at, epoch, key.bucket)?;
+            let gate = self.replica.gate(epoch, Some(&gate_key))?;
             if !is_outdated && gate.value.adopted::<NodeRules>(carried).is_some() {
                 is_outdated = true;
                 continue;
@@ -88,7 +93,7 @@ impl Replica {
             let gate = gate.value.gate;
             break (CallReply::Key { response, gate }, written_at);
         };
-        self.durable(position).await?;
+        self.replica.durable(position).await?;
         Ok(call_reply)
     }
 
@@ -99,8 +104,13 @@ impl Replica {
         gate_key: &[u8],
         carried: GateState,
     ) -> Result<(), ReplicaError> {
-        let epoch = PartitionEpoch::of(&self.enter(at)?);
-        let Some(adopted) = self.gate(epoch, Some(gate_key))?.value.adopted::<NodeRules>(carried) else {
+        let epoch = PartitionEpoch::of(&self.replica.enter(at)?);
+        let Some(adopted) = self
+            .replica
+            .gate(epoch, Some(gate_key))?
+            .value
+            .adopted::<NodeRules>(carried)
+        else {
             return Ok(());
         };
         let gate = Accepted {
@@ -112,7 +122,7 @@ impl Replica {
         // A write-back of a missing row would be rejected forever once the purge watermark had passed its ballot. Gates
         // are never purged, so they can be copied regardless. The caller reads the gate again and waits until it is
         // durable.
-        Box::pin(self.copy(at, gate_key, &gate)).await.map(drop)
+        Box::pin(self.replica.rows().copy(at, gate_key, &gate)).await.map(drop)
     }
 
     fn scan_key(
@@ -123,12 +133,12 @@ impl Replica {
     ) -> Result<Versioned<Response<Object>>, CellsError> {
         let limit = window
             .limit
-            .min(u32::try_from(self.limits.scan_max_rows).unwrap_or(u32::MAX));
+            .min(u32::try_from(self.replica.limits.scan_max_rows).unwrap_or(u32::MAX));
         let window = Window { limit, ..window };
-        let mut loaded = LoadedKey::load(&self.cells, epoch, key, None)?;
+        let mut loaded = LoadedKey::load(&self.replica.cells, epoch, key, None)?;
         // This loads the rows on which the snapshot's agreement depends.
         loaded.agrees()?;
-        let bound = loaded.add_window(window, self.limits.scan_max_bytes)?;
+        let bound = loaded.add_window(window, self.replica.limits.scan_max_bytes)?;
         Ok(Versioned {
             value: Response::Scan(loaded.rows.snapshot::<NodeRules>(window, bound)),
             written_at: loaded.written_at,
@@ -178,9 +188,12 @@ impl Replica {
             return Ok(discarded);
         }
         let needs_body = matches!(inner, RowRequest::Read(Fetch::Full) | RowRequest::Prepare { .. });
-        let needs_only_head = || promises_without_body::<_, NodeRules>(inner, self.is_sole_replica(epoch.partition));
-        let mut loaded = match LoadedKey::load(&self.cells, epoch, key, needs_body.then_some(row)) {
-            Err(error) if error.is_corrupt() && needs_only_head() => LoadedKey::load(&self.cells, epoch, key, None)?,
+        let needs_only_head =
+            || promises_without_body::<_, NodeRules>(inner, self.replica.is_sole_replica(epoch.partition));
+        let mut loaded = match LoadedKey::load(&self.replica.cells, epoch, key, needs_body.then_some(row)) {
+            Err(error) if error.is_corrupt() && needs_only_head() => {
+                LoadedKey::load(&self.replica.cells, epoch, key, None)?
+            }
             loaded => loaded?,
         };
         let carried = proposed(inner).map(|new| new.content.live());
@@ -198,14 +211,14 @@ impl Replica {
         if let Some(id) = version {
             loaded.add(id, Fetch::Head)?;
         }
-        let clock_ms = self.dates().due_us / 1000;
+        let clock_ms = self.replica.dates().due_us / 1000;
         let Some(writer) = writer else {
             let value = loaded.rows.serve::<NodeRules>(Stamp::ZERO, clock_ms, request).response;
             let written_at = loaded.written_at;
             return Ok(Versioned { value, written_at });
         };
 
-        let floor = self.cells.floor(epoch)?;
+        let floor = self.replica.cells.floor(epoch)?;
         let (mut written_at, floor) = (floor.written_at, floor.value.unwrap_or_default());
         let cell = loaded.cell(row).expect("the addressed row was loaded");
         // The rows of a key are ordered together, so a ballot from the future in one of them admits later stamps in
@@ -214,8 +227,8 @@ impl Replica {
         let promised = null
             .map_or(Stamp::ZERO, |null| null.promised)
             .max(loaded.rows.current.promised);
-        let now_us = self.now_us().max(promised.time);
-        let value = match rejection::<_, NodeRules>((cell, floor), gate, now_us, self.skew_us(), inner) {
+        let now_us = self.replica.now_us().max(promised.time);
+        let value = match rejection::<_, NodeRules>((cell, floor), gate, now_us, self.replica.skew_us(), inner) {
             Some(reply) => self.rejected(row, reply),
             None => {
                 let saved = loaded.save([row].into_iter().chain(version.map(RowId::Version)));
@@ -250,13 +263,13 @@ impl Replica {
             RowRequest::Read(_) | RowRequest::Prepare { .. } | RowRequest::WriteBack(_) => SpaceClass::Upkeep,
         };
         let newest = changes.iter().map(|change| change.after.promised).max();
-        let recorder = self.recorder();
+        let recorder = self.replica.recorder();
         let traced = changes
             .iter()
             .filter(|change| recorder.is_some_and(|recorder| recorder.wants(&change.key)));
         let traced: Vec<Vec<u8>> = traced.map(|change| change.key.clone()).collect();
         let position = writer.replace_all(epoch, changes, mark, room)?;
-        self.note_stamp(newest.unwrap_or_default());
+        self.replica.note_stamp(newest.unwrap_or_default());
         // Traces do not contain the steps of this protocol, so to a replay the rows change as they do in a sync.
         for (recorder, key) in recorder.into_iter().cycle().zip(traced) {
             let PartitionEpoch { partition, entered } = epoch;
@@ -278,7 +291,7 @@ impl Replica {
             },
             RowId::Version(_) => Response::Version {
                 reply,
-                clock_ms: self.dates().due_us / 1000,
+                clock_ms: self.replica.dates().due_us / 1000,
             },
         }
     }
@@ -291,7 +304,7 @@ impl Replica {
         (key, row): (&VersionedKey, RowId),
         after: &Cell<Row>,
     ) -> Result<bool, CellsError> {
-        let agrees = LoadedKey::load(&self.cells, epoch, key, None).and_then(|mut loaded| {
+        let agrees = LoadedKey::load(&self.replica.cells, epoch, key, None).and_then(|mut loaded| {
             loaded.set(row, after.clone())?;
             loaded.agrees()
         });

@@ -29,7 +29,7 @@ impl<S: Scope> PartitionSync<'_, S> {
     /// Runs [`Sync::entering`] until the partition is open, unless it already is. `timeout` applies to each page.
     pub(super) async fn open(&self, timeout: Duration) -> Result<(), Interrupted> {
         let (replica, at) = (&self.coordinator.replica, self.place.sync_context());
-        if replica.has_opened(at)? {
+        if replica.rows().has_opened(at)? {
             return Ok(());
         }
         let sync = Sync::entering(self.sources.clone(), gate_and_fence_keys());
@@ -51,7 +51,7 @@ impl<S: Scope> PartitionSync<'_, S> {
                     self.store_gates(&gates).await?;
                     protocol.on(SyncInput::Copied(Vec::new()))
                 }
-                SyncStep::Raise(floor) => return Ok(replica.raise_floor(at, floor).await?),
+                SyncStep::Raise(floor) => return Ok(replica.rows().raise_floor(at, floor).await?),
                 SyncStep::Ask(..) | SyncStep::Again { .. } | SyncStep::Gated(_) | SyncStep::Done(_) => {
                     return Err(Interrupted::Unreached);
                 }
@@ -68,7 +68,7 @@ impl<S: Scope> PartitionSync<'_, S> {
                 CopyOutcome::NeedsBody | CopyOutcome::Promised(_) => return Err(Interrupted::Unreached),
             }
         }
-        Ok(self.coordinator.replica.copies_durable().await?)
+        Ok(self.coordinator.replica.rows().copies_durable().await?)
     }
 }
 

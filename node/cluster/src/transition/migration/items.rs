@@ -22,13 +22,13 @@ impl<S: Scope> PartitionSync<'_, S> {
         if sets.verdict(|_| Vote::Open) == Verdict::Reached {
             return Ok(());
         }
-        let id = replica.start_item_sync(at, sets.clone())?;
+        let id = replica.items().start_item_sync(at, sets.clone())?;
         let mut sources = self.source_states(sets.members());
         while let Some((node, state)) = sources.next().await {
             self.check_view()?;
             let Some(state) = state else { continue };
             match self.import_items(id, node, state).await {
-                Ok(true) => return Ok(replica.items_durable(at).await?),
+                Ok(true) => return Ok(replica.items().items_durable(at).await?),
                 Ok(false) | Err(Interrupted::Unreached) => self.check_view()?,
                 Err(interrupted) => return Err(interrupted),
             }
@@ -41,8 +41,9 @@ impl<S: Scope> PartitionSync<'_, S> {
     pub(super) async fn repair_items(&self) -> Result<(), Interrupted> {
         let (coordinator, at) = (self.coordinator, self.place.sync_context());
         let (replica, mut sources) = (&coordinator.replica, self.other_replicas().await?);
-        let needs_sync = replica.set_items_need_sync(at, false)?;
-        let is_needed = |state: &SourceState| needs_sync || !matches!(replica.has_writes_of(at, state), Ok(true));
+        let needs_sync = replica.items().set_items_need_sync(at, false)?;
+        let is_needed =
+            |state: &SourceState| needs_sync || !matches!(replica.items().has_writes_of(at, state), Ok(true));
         sources.retain(|_, state| is_needed(state));
         if sources.is_empty() {
             return Ok(());
@@ -50,14 +51,16 @@ impl<S: Scope> PartitionSync<'_, S> {
         // Most differences are writes in flight.
         coordinator.straggler_timer(&self.place).await;
         for (node, state) in sources.into_iter().filter(|(_, state)| is_needed(state)) {
-            let id = replica.start_item_sync(at, ReplicaSets::new(vec![vec![node]]))?;
+            let id = replica
+                .items()
+                .start_item_sync(at, ReplicaSets::new(vec![vec![node]]))?;
             let imported = self.import_items(id, node, state).await;
             if !matches!(imported, Ok(true)) {
-                replica.set_items_need_sync(at, needs_sync)?;
+                replica.items().set_items_need_sync(at, needs_sync)?;
                 return imported.and(Err(Interrupted::Unreached));
             }
         }
-        Ok(replica.items_durable(at).await?)
+        Ok(replica.items().items_durable(at).await?)
     }
 
     /// The states of the other replicas: those of a quorum, and any that follow soon after.
@@ -111,23 +114,23 @@ impl<S: Scope> PartitionSync<'_, S> {
     /// Imports one source, and returns whether that completed the sync.
     async fn import_items(&self, id: u64, node: NodeId, state: SourceState) -> Result<bool, Interrupted> {
         let (replica, at) = (&self.coordinator.replica, self.place.sync_context());
-        let mut step = replica.import_summary(at, (id, node), state)?;
+        let mut step = replica.items().import_summary(at, (id, node), state)?;
         loop {
             step = match step {
                 SyncStep::Done => return Ok(true),
                 SyncStep::Wait => return Ok(false),
                 SyncStep::Send(id, Pull::Summary) => {
                     let state = self.source_state(node).await.ok_or(Interrupted::Unreached)?;
-                    replica.import_summary(at, (id, node), state)?
+                    replica.items().import_summary(at, (id, node), state)?
                 }
                 SyncStep::Send(id, Pull::Page(from)) => {
-                    let snapshot = replica.snapshot_items(at, from.unwrap_or_default())?;
+                    let snapshot = replica.items().snapshot_items(at, from.unwrap_or_default())?;
                     let reply = self.request_items(node, ItemCall::Pull(snapshot.request())).await;
                     let Some(ItemReply::Pulled(pulled)) = reply else {
                         return Err(Interrupted::Unreached);
                     };
                     replica.cells().ready().await?;
-                    let (step, amount) = replica.import_page(at, (id, node), &snapshot, pulled)?;
+                    let (step, amount) = replica.items().import_page(at, (id, node), &snapshot, pulled)?;
                     self.copied(amount).await;
                     step
                 }

@@ -382,7 +382,10 @@ impl<'a, S: Scope> PartitionSync<'a, S> {
         let held = replica.repairs().copies.held(place.partition);
         if held.is_none_or(|held| held.layout != place.view.hi) {
             // Any error also fails the sync, which reports it.
-            _ = replica.tree(place.sync_context(), DigestScope::ALL_ROWS).await;
+            _ = replica
+                .digests()
+                .tree(place.sync_context(), DigestScope::ALL_ROWS)
+                .await;
         }
     }
 

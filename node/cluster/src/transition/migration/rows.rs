@@ -147,7 +147,7 @@ impl<S: Scope> PartitionSync<'_, S> {
     pub(crate) async fn raise(&self, floor: Stamp) -> Result<(), Interrupted> {
         Box::pin(self.open(self.step_timeout())).await?;
         let at = self.place.sync_context();
-        Ok(self.coordinator.replica.raise_floor(at, floor).await?)
+        Ok(self.coordinator.replica.rows().raise_floor(at, floor).await?)
     }
 
     pub(super) fn page_limit(&self) -> u32 {
@@ -204,7 +204,7 @@ impl<S: Scope> PartitionSync<'_, S> {
             blocked.extend(rejected?);
         }
         // The copies must be durable before the protocol continues.
-        self.coordinator.replica.copies_durable().await?;
+        self.coordinator.replica.rows().copies_durable().await?;
         Ok(blocked)
     }
 
@@ -232,8 +232,8 @@ impl<S: Scope> PartitionSync<'_, S> {
     }
 
     pub(super) async fn take(&self, key: &RowKey, held: &Accepted<Row>) -> Result<CopyOutcome, Interrupted> {
-        let copied = self.coordinator.replica.copy(self.place.sync_context(), key, held);
-        Ok(copied.await?)
+        let rows = self.coordinator.replica.rows();
+        Ok(rows.copy(self.place.sync_context(), key, held).await?)
     }
 
     /// Fetches the same value with its inline body from any node that still has it.

@@ -92,7 +92,7 @@ impl<S: Scope> PartitionSync<'_, S> {
                 CopyOutcome::NeedsBody => return Err(Interrupted::Unreached),
             }
         }
-        coordinator.replica.copies_durable().await?;
+        coordinator.replica.rows().copies_durable().await?;
         Ok(true)
     }
 }

@@ -57,6 +57,7 @@ impl Cluster {
         let place = coordinator.place_of(partition, Spread::Majorities);
         coordinator
             .replica
+            .digests()
             .tree(place.sync_context(), DigestScope::ALL_ROWS)
             .await
             .unwrap()

@@ -131,10 +131,10 @@ fn a_corrupt_fence_is_restored_from_the_map() {
         let row = physical(HEADS, epoch, &Fence::key(shard));
         let marker = Change::Put(Bytes::from_static(CORRUPT_VALUE));
         replica.cells().rows.apply(vec![(row, marker)]).unwrap();
-        assert!(replica.fence(epoch, shard).is_err());
+        assert!(replica.shards().fence(epoch, shard).is_err());
         assert_eq!(cluster.get(at, "z").await, Ok(BODY));
         simulation.sleep(MINUTE).await;
-        assert_eq!(replica.fence(epoch, shard).unwrap(), Some(map.fence(shard)));
+        assert_eq!(replica.shards().fence(epoch, shard).unwrap(), Some(map.fence(shard)));
     });
 }
 

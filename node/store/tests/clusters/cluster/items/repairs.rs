@@ -280,7 +280,7 @@ fn an_audit_during_writes_changes_no_sums() {
         let key = partition_prefix(BucketId(one.bucket.id.0), INBOX);
         let at = coordinator.place(&placement_of(&key)).sync_context();
         for step in 0.. {
-            let audited = coordinator.replica.audit_items(at, step == 0).unwrap();
+            let audited = coordinator.replica.items().audit_items(at, step == 0).unwrap();
             assert!(!audited.found_damage && audited.incomplete.is_empty());
             if audited.is_finished {
                 assert!(step >= 5);

@@ -59,7 +59,7 @@ impl Cluster {
                 base: None,
                 content: Content::Value(row),
             };
-            coordinator.replica.copy(context, &key, &value).await.unwrap();
+            coordinator.replica.rows().copy(context, &key, &value).await.unwrap();
         }
     }
 
