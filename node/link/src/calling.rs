@@ -126,7 +126,9 @@ impl Receive for Calling {
                 self.reply(number, Err(LinkError::TooLarge { bytes, limit }))
             }
             Frame::Failed { number } => self.reply(number, Err(LinkError::Lost)),
-            Frame::Request { .. } | Frame::Ping { .. } | Frame::Pong { .. } => Err(Violation::WrongDirection),
+            Frame::Request { .. } | Frame::Ping { .. } | Frame::Pong { .. } | Frame::Reverse { .. } => {
+                Err(Violation::WrongDirection)
+            }
             Frame::Fragment { .. } | Frame::Cancel { .. } => Err(Violation::WrongDirection),
         }
     }

@@ -1,80 +1,112 @@
 //! Maintains the outgoing connections to one peer, and reconnects with backoff.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::net::TcpStream;
 
-use crate::Lane;
 use crate::calling::Calling;
-use crate::connection::{IDLE_INTERVAL, Side};
-use crate::handshake::{self, HandshakeError, Stream};
+use crate::connection::{IDLE_INTERVAL, Receive, Side};
+use crate::frame::{Frame, Violation};
+use crate::handshake::{self, Direction, HandshakeError, Stream};
 use crate::mesh::Shared;
 use crate::roster::{FailureLog, Peer};
+use crate::tcp::{self, Connected};
+use crate::{Lane, reversal};
 
 /// After this many consecutive failed dials, a node of a large cluster dials on demand.
 const PROMPT_DIALS: u32 = 8;
 
+/// An authenticated connection that this node has opened.
+pub(crate) struct Dialed {
+    /// The candidate address that led to the peer.
+    pub address: String,
+    pub to: SocketAddr,
+    pub stream: Stream,
+}
+
 /// Maintains the connection of one lane until the peer is removed or the node shuts down.
 pub(crate) async fn keep_connected(shared: Arc<Shared>, peer: Arc<Peer>, lane: Lane) {
-    let mut arrivals = peer.arrivals.subscribe();
-    let (mut attempt, mut address_index, mut wrong_nodes, mut failures) = (0, 0, 0, 0);
+    if let Some(source) = shared.incoming.seen_at(peer.id) {
+        peer.set_source(source);
+    }
+    let (mut attempt, mut pause) = (0, None);
     loop {
-        arrivals.mark_unchanged();
-        let Some(address) = peer.address(address_index) else {
-            peer.set_no_address(lane);
-            shared.roster.changed();
+        let is_handshaking = AtomicBool::new(false);
+        let (stream, address) = tokio::select! {
+            biased;
+            () = cancelled(&shared, &peer) => return,
+            dialed = redial(&shared, &peer, lane, pause, &mut attempt, &is_handshaking) => {
+                (dialed.stream, Some(dialed.address))
+            }
+            mut stream = reversal::request(&shared, &peer, lane, &is_handshaking) => {
+                reversal::accept(&mut stream).await;
+                (stream, None)
+            }
+        };
+        let started_at = shared.env.clock.monotonic();
+        use_connection(&shared, &peer, address, lane, stream).await;
+        shared.roster.changed();
+        // A short-lived connection does not reset the backoff.
+        let lasted = shared.env.clock.monotonic() - started_at;
+        if lasted.as_millis() >= shared.timing.reconnect_max_ms.into() {
+            attempt = 0;
+        }
+        pause = Some(shared.timing.pause(attempt, shared.env.random_u64()));
+        attempt += 1;
+    }
+}
+
+/// Dials with backoff until it succeeds, starting after `pause`. `attempt` counts the dials.
+async fn redial(
+    shared: &Shared,
+    peer: &Peer,
+    lane: Lane,
+    mut pause: Option<Duration>,
+    attempt: &mut u32,
+    is_handshaking: &AtomicBool,
+) -> Dialed {
+    let mut arrivals = peer.arrivals.subscribe();
+    let (mut wrong_node_rounds, mut failures) = (0, 0);
+    loop {
+        if let Some(pause) = pause {
             tokio::select! {
                 biased;
-                () = cancelled(&shared, &peer) => return,
-                _ = arrivals.changed() => continue,
-            }
-        };
-        let dialed = tokio::select! {
-            biased;
-            () = cancelled(&shared, &peer) => return,
-            dialed = dial(&shared, &peer, &address, lane) => dialed,
-        };
-        match dialed {
-            Ok(stream) => {
-                (wrong_nodes, failures) = (0, 0);
-                let started_at = shared.env.clock.monotonic();
-                use_connection(&shared, &peer, &address, lane, stream).await;
-                // A short-lived connection does not reset the backoff.
-                let lasted = shared.env.clock.monotonic() - started_at;
-                attempt = if lasted.as_millis() < shared.timing.reconnect_max_ms.into() {
-                    attempt
-                } else {
-                    0
-                };
-            }
-            Err(failure) => {
-                let is_wrong_node = matches!(failure, HandshakeError::WrongKey(_));
-                wrong_nodes = if is_wrong_node { wrong_nodes + 1 } else { 0 };
-                if is_wrong_node && lane == Lane::Control {
-                    let proving = prove_cluster(Arc::clone(&shared), address.clone());
-                    shared.env.spawner.spawn("prove", Box::pin(proving));
-                }
-                log_failure(&peer, &address, lane, failure);
-                address_index += 1;
-                failures += 1;
+                // A peer that can reach this node is probably reachable too. The sender lives as long as the peer.
+                _ = arrivals.changed() => failures = 0,
+                () = back_off(shared, peer, lane, pause, failures) => {}
             }
         }
-        shared.roster.changed();
+        arrivals.mark_unchanged();
+        while peer.candidates().is_empty() {
+            peer.set_no_address(lane);
+            shared.roster.changed();
+            let _ = arrivals.changed().await;
+        }
+        let (mut errors, mut wrong_nodes) = (0_usize, 0_usize);
+        let on_failure = |address: &str, failure: HandshakeError| {
+            errors += 1;
+            wrong_nodes += usize::from(matches!(failure, HandshakeError::WrongKey(_)));
+            // Only the peer itself can disagree, so that failure explains more than any other.
+            if errors == 1 || failure.is_disagreement() {
+                report_failure(shared, peer, address, lane, failure);
+            }
+        };
+        if let Some(dialed) = dial(shared, peer, (lane, Direction::Forward), is_handshaking, on_failure).await {
+            return dialed;
+        }
         // If other nodes respond at all of the peer's addresses, the peer has moved. If it is running, it will dial
         // this node or announce its new address, and either interrupts the backoff.
-        let pause = match wrong_nodes / peer.address_count() {
-            0 => shared.timing.pause(attempt, shared.env.random_u64()),
+        let has_moved = wrong_nodes > 0 && wrong_nodes == errors;
+        wrong_node_rounds = if has_moved { wrong_node_rounds + 1 } else { 0 };
+        pause = Some(match wrong_node_rounds {
+            0 => shared.timing.pause(*attempt, shared.env.random_u64()),
             rounds => shared.timing.wrong_node_backoff(rounds),
-        };
-        attempt += 1;
-        tokio::select! {
-            biased;
-            () = cancelled(&shared, &peer) => return,
-            // A peer that can reach this node is probably reachable too. The sender lives as long as the peer.
-            _ = arrivals.changed() => failures = 0,
-            () = back_off(&shared, &peer, lane, pause, failures) => {}
-        }
+        });
+        *attempt += 1;
+        failures += 1;
     }
 }
 
@@ -88,7 +120,7 @@ async fn back_off(shared: &Shared, peer: &Peer, lane: Lane, pause: Duration, fai
 }
 
 /// Completes when the peer is removed or the node starts to shut down.
-async fn cancelled(shared: &Shared, peer: &Peer) {
+pub(crate) async fn cancelled(shared: &Shared, peer: &Peer) {
     tokio::select! {
         biased;
         () = shared.finish.cancelled() => {}
@@ -96,55 +128,122 @@ async fn cancelled(shared: &Shared, peer: &Peer) {
     }
 }
 
-async fn dial(shared: &Shared, peer: &Peer, address: &str, lane: Lane) -> Result<Stream, HandshakeError> {
-    let dialing = async {
-        let socket = TcpStream::connect(address).await?;
-        shared.handshaker.dial(socket, peer.id, lane).await
-    };
-    let limit = Duration::from_millis(shared.timing.handshake_timeout_ms);
-    shared
-        .env
-        .timeout(limit, dialing)
-        .await
-        .unwrap_or(Err(HandshakeError::TimedOut))
+/// Tries all addresses of a peer once. `on_failure` receives each failed handshake, and then the error of the addresses
+/// that accepted no connection.
+///
+/// TCP connections are attempted concurrently, but handshakes are not: the peer keeps only its newest connection, which
+/// might not be the one that this node chose.
+pub(crate) async fn dial(
+    shared: &Shared,
+    peer: &Peer,
+    (lane, direction): (Lane, Direction),
+    is_handshaking: &AtomicBool,
+    mut on_failure: impl FnMut(&str, HandshakeError),
+) -> Option<Dialed> {
+    let (env, limit) = (&shared.env, Duration::from_millis(shared.timing.handshake_timeout_ms));
+    let (mut arrivals, mut tried) = (peer.arrivals.subscribe(), Vec::new());
+    loop {
+        let addresses = peer.candidates();
+        let connected = tokio::select! {
+            biased;
+            connected = env.timeout(limit, tcp::connect_any(env, &addresses, &tried)) => connected,
+            // The peer may have a new address, and TCP retransmits a lost connection request only after seconds.
+            _ = arrivals.changed() => continue,
+        };
+        let Connected { index, to, socket } = match connected {
+            Ok(Ok(connected)) => connected,
+            Ok(Err(error)) => {
+                let (index, error) = error?;
+                on_failure(&addresses[index], error.into());
+                return None;
+            }
+            Err(_) => {
+                on_failure(addresses.first()?, HandshakeError::TimedOut);
+                return None;
+            }
+        };
+        is_handshaking.store(true, Ordering::Relaxed);
+        let handshake = shared.handshaker.dial(direction, socket, peer.id, lane);
+        let result = env.timeout(limit, handshake).await;
+        is_handshaking.store(false, Ordering::Relaxed);
+        let address = addresses[index].clone();
+        let failure = match result.unwrap_or(Err(HandshakeError::TimedOut)) {
+            Ok(stream) => return Some(Dialed { address, to, stream }),
+            Err(failure) => failure,
+        };
+        let (is_final, is_wrong_node) = (
+            failure.is_disagreement(),
+            matches!(failure, HandshakeError::WrongKey(_)),
+        );
+        on_failure(&address, failure);
+        if is_final {
+            return None;
+        }
+        if is_wrong_node && (lane, direction) == (Lane::Control, Direction::Forward) {
+            prove_cluster(shared, to).await;
+        }
+        tried.push(to);
+    }
 }
 
 /// Proves the cluster secret to the node that responded instead of a peer. If that node has the same secret, it learns that it
 /// has the address of a member of this cluster.
-async fn prove_cluster(shared: Arc<Shared>, address: String) {
+async fn prove_cluster(shared: &Shared, address: SocketAddr) {
     let proving = async {
-        let socket = TcpStream::connect(&address).await?;
+        let socket = TcpStream::connect(address).await?;
         shared.handshaker.dial_discovery(socket).await
     };
     let limit = Duration::from_millis(shared.timing.handshake_timeout_ms);
     // The next dial repeats it, whatever the result.
-    let _ = shared
-        .stop
-        .run_until_cancelled(shared.env.timeout(limit, proving))
-        .await;
+    let _ = shared.env.timeout(limit, proving).await;
 }
 
-async fn use_connection(shared: &Shared, peer: &Peer, address: &str, lane: Lane, stream: Stream) {
+/// The receiver of an outgoing connection.
+struct Outgoing<'a> {
+    peer: &'a Peer,
+    calling: &'a Calling,
+}
+
+impl Receive for Outgoing<'_> {
+    fn receive(&self, frame: Frame) -> Result<(), Violation> {
+        if let Frame::Reverse { lane } = frame {
+            self.peer.reversal_requests(lane).notify_one();
+            return Ok(());
+        }
+        self.calling.receive(frame)
+    }
+}
+
+/// Sends calls over a connection until it closes. `address` is `None` if the connection is reversed.
+async fn use_connection(shared: &Shared, peer: &Peer, address: Option<String>, lane: Lane, stream: Stream) {
     let version = handshake::version(&stream);
     let connection = shared.connection(peer.id, lane, version, Side::Dialer);
     let calling = Arc::new(Calling::new(connection, version));
-    peer.connected(lane, Arc::clone(&calling));
+    peer.connected(lane, Arc::clone(&calling), address.clone());
     shared.roster.changed();
-    tracing::info!(peer = %peer.id, address, ?lane, version, "connected");
+    match address.as_deref() {
+        Some(address) => tracing::info!(peer = %peer.id, address, ?lane, version, "connected"),
+        None => tracing::info!(peer = %peer.id, ?lane, version, "connected through a reversed connection"),
+    }
+    let receiver = Outgoing {
+        peer,
+        calling: &calling,
+    };
     // During shutdown, outgoing calls are abandoned last, because the requests still being served may depend on them.
     let close_reason = calling
         .connection
-        .run(stream, &*calling, &peer.stop, std::future::pending())
+        .run(stream, &receiver, &peer.stop, std::future::pending())
         .await;
     peer.lost(lane);
     calling.close();
     tracing::info!(peer = %peer.id, ?lane, ending = %close_reason, "connection closed");
 }
 
-fn log_failure(peer: &Peer, address: &str, lane: Lane, failure: HandshakeError) {
+fn report_failure(shared: &Shared, peer: &Peer, address: &str, lane: Lane, failure: HandshakeError) {
     let text = failure.to_string();
     match peer.failed(lane, address, failure) {
         FailureLog::Warn => tracing::warn!(peer = %peer.id, address, ?lane, reason = text, "cannot connect"),
         FailureLog::Debug => tracing::debug!(peer = %peer.id, ?lane, reason = text, "still cannot connect"),
     }
+    shared.roster.changed();
 }

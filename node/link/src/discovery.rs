@@ -7,10 +7,11 @@ use std::io;
 use bytes::Bytes;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
+use trellis_env::Env;
 
 use crate::handshake::{HandshakeError, Handshaker, NO_CLUSTER, Stream};
 use crate::tls::Credentials;
-use crate::{ClusterSecret, Identity, PeerId, joining};
+use crate::{ClusterSecret, Identity, PeerId, joining, tcp};
 
 /// One node's end of discovery connections.
 pub struct Endpoint(Handshaker);
@@ -25,8 +26,8 @@ impl Endpoint {
     }
 
     /// Returns the announcement of the node at `address`.
-    pub async fn query(&self, address: &str) -> Result<Bytes, HandshakeError> {
-        let mut stream = self.0.dial_discovery(TcpStream::connect(address).await?).await?;
+    pub async fn query(&self, env: &Env, address: &str) -> Result<Bytes, HandshakeError> {
+        let mut stream = self.0.dial_discovery(tcp::connect(env, address).await?).await?;
         Ok(joining::read(&mut stream).await?)
     }
 

@@ -49,6 +49,10 @@ pub enum Frame {
     Pong {
         number: u64,
     },
+    /// The serving side cannot dial the calling side, and requests a reversed connection.
+    Reverse {
+        lane: Lane,
+    },
     /// The next bytes of the body of a request or reply. The frame of that message follows, with the rest of the body.
     Fragment {
         number: u64,
@@ -66,7 +70,7 @@ impl Frame {
         match self {
             Frame::Request { number, message } | Frame::Reply { number, message } => Some((*number, message)),
             Frame::TooLarge { .. } | Frame::Failed { .. } | Frame::Ping { .. } | Frame::Pong { .. } => None,
-            Frame::Fragment { .. } | Frame::Cancel { .. } => None,
+            Frame::Fragment { .. } | Frame::Cancel { .. } | Frame::Reverse { .. } => None,
         }
     }
 
@@ -173,6 +177,8 @@ impl Header {
             (PONG, 0, 0) => Ok(Frame::Pong { number }),
             (FRAGMENT, 0, 1..) => Ok(Frame::Fragment { number, data: payload }),
             (CANCEL, 0, 0) => Ok(Frame::Cancel { number }),
+            (REVERSE, 0, 0) if number == 0 => Ok(Frame::Reverse { lane: Lane::Control }),
+            (REVERSE, 0, 0) if number == 1 => Ok(Frame::Reverse { lane: Lane::Bulk }),
             (_, _, _) => Err(Violation::Malformed),
         }
     }
@@ -184,6 +190,7 @@ const TOO_LARGE: u8 = 3;
 const FAILED: u8 = 4;
 const PING: u8 = 5;
 const PONG: u8 = 6;
+const REVERSE: u8 = 7;
 const FRAGMENT: u8 = 8;
 const CANCEL: u8 = 9;
 
@@ -213,6 +220,7 @@ impl Batch {
             Frame::Failed { number } => self.push_header(FAILED, number, 0, 0),
             Frame::Ping { number } => self.push_header(PING, number, 0, 0),
             Frame::Pong { number } => self.push_header(PONG, number, 0, 0),
+            Frame::Reverse { lane } => self.push_header(REVERSE, u64::from(lane == Lane::Bulk), 0, 0),
             Frame::Fragment { number, data } => {
                 let head = Bytes::new();
                 self.push_message(FRAGMENT, number, Message { head, body: data });
@@ -336,7 +344,10 @@ mod tests {
                 data: Bytes::from(vec![choices.any::<u8>(); 5_000]),
             }),
             Some(Frame::Fragment { .. }) => Some(Frame::Cancel { number }),
-            Some(Frame::Cancel { .. }) => None,
+            Some(Frame::Cancel { .. }) => Some(Frame::Reverse {
+                lane: if choices.any() { Lane::Bulk } else { Lane::Control },
+            }),
+            Some(Frame::Reverse { .. }) => None,
         })
     }
 
@@ -429,6 +440,7 @@ mod tests {
             (FAILED, 1, 0),
             (PING, 0, 1),
             (PONG, 1, 1),
+            (REVERSE, 1, 0),
             (FRAGMENT, 0, 0),
             (FRAGMENT, 1, 1),
             (CANCEL, 0, 1),

@@ -32,6 +32,8 @@ pub(crate) const NO_CLUSTER: [u8; 32] = [0; 32];
 
 const MAGIC: [u8; 8] = *b"trellis\0";
 const EXPORTER_LABEL: &[u8] = b"EXPORTER trellis link";
+/// Marks a reversed connection in the lane of a hello.
+const REVERSED: u8 = 0x80;
 const PROOF_BYTES: usize = 32;
 const HELLO_BYTES: usize = MAGIC.len() + 2 + 1 + 32 + PROOF_BYTES;
 
@@ -111,12 +113,23 @@ pub(crate) struct Handshaker {
 pub(crate) enum Caller {
     /// A node of the cluster.
     Peer(PeerId, Lane, Stream),
+    /// A node of the cluster that will serve requests on this connection.
+    Reversed(PeerId, Lane, Stream),
     /// A machine that wants to join. It has proved only its key; its invitation has not been checked yet.
     Joiner(PeerId, Stream),
     /// A node that has proved the cluster secret and is looking for its cluster.
     Discoverer(Stream),
     /// A node of another cluster with the same secret, which expected one of its peers at this address.
     Misdirected,
+}
+
+/// Which side of a connection sends the requests.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Direction {
+    /// The side that has dialed.
+    Forward,
+    /// The side that was dialed.
+    Reversed,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -127,7 +140,13 @@ enum Role {
 
 impl Handshaker {
     /// Performs the dialer's side of the handshake.
-    pub(crate) async fn dial(&self, socket: TcpStream, peer: PeerId, lane: Lane) -> Result<Stream, HandshakeError> {
+    pub(crate) async fn dial(
+        &self,
+        direction: Direction,
+        socket: TcpStream,
+        peer: PeerId,
+        lane: Lane,
+    ) -> Result<Stream, HandshakeError> {
         let connector = TlsConnector::from(Arc::new(self.credentials.dial(peer)));
         let connecting = connector.connect_with(tls::server_name(), prepare(socket)?, |session| {
             tls::enlarge_buffer(session)
@@ -135,6 +154,10 @@ impl Handshaker {
         let mut stream = TlsStream::from(connecting.await?);
         let theirs = read_hello(&mut stream).await?;
         let binding = binding(&stream)?;
+        let lane = match direction {
+            Direction::Forward => encode_lane(lane),
+            Direction::Reversed => encode_lane(lane) | REVERSED,
+        };
         self.send_hello(&mut stream, Role::Dials, lane, &binding).await?;
         self.verify_hello(&theirs, Role::Listens, &binding).map(|_| stream)
     }
@@ -154,11 +177,15 @@ impl Handshaker {
         }
         let binding = binding(&stream)?;
         // The dialer chooses the lane, so the lane in this hello is ignored.
-        self.send_hello(&mut stream, Role::Listens, Lane::Control, &binding)
+        self.send_hello(&mut stream, Role::Listens, encode_lane(Lane::Control), &binding)
             .await?;
         let theirs = read_hello(&mut stream).await?;
-        self.verify_hello(&theirs, Role::Dials, &binding)
-            .map(|lane| Caller::Peer(peer, lane, stream))
+        let lane = self.verify_hello(&theirs, Role::Dials, &binding)?;
+        let is_reversed = decode_claims(&theirs).is_some_and(|claims| claims.lane & REVERSED != 0);
+        Ok(match is_reversed {
+            true => Caller::Reversed(peer, lane, stream),
+            false => Caller::Peer(peer, lane, stream),
+        })
     }
 
     /// Performs the dialer's side of a discovery handshake.
@@ -195,7 +222,8 @@ impl Handshaker {
         theirs: Role,
     ) -> Result<(Stream, [u8; 32]), HandshakeError> {
         let binding = binding(&stream)?;
-        self.send_hello(&mut stream, ours, Lane::Control, &binding).await?;
+        self.send_hello(&mut stream, ours, encode_lane(Lane::Control), &binding)
+            .await?;
         let hello = read_hello(&mut stream).await?;
         let claims = decode_claims(&hello).ok_or(HandshakeError::Malformed)?;
         match self.verify_hello(&hello, theirs, &binding) {
@@ -205,8 +233,8 @@ impl Handshaker {
         }
     }
 
-    async fn send_hello(&self, stream: &mut Stream, role: Role, lane: Lane, binding: &[u8; 32]) -> io::Result<()> {
-        let claims = encode_claims(lane, &self.cluster);
+    async fn send_hello(&self, stream: &mut Stream, role: Role, lane: u8, binding: &[u8; 32]) -> io::Result<()> {
+        let claims = claims_with(lane, &self.cluster);
         let proof = hmac::sign(&self.key(), &proof_input(role, binding, &claims));
         let hello = [claims.as_slice(), proof.as_ref()].concat();
         stream.write_all(&hello).await?;
@@ -243,7 +271,7 @@ impl Handshaker {
                 theirs: format!("{theirs:.8}"),
             });
         }
-        decode_lane(lane).ok_or(HandshakeError::Malformed)
+        decode_lane(lane & !REVERSED).ok_or(HandshakeError::Malformed)
     }
 
     fn key(&self) -> hmac::Key {
@@ -260,13 +288,11 @@ pub struct Claims {
 }
 
 pub fn encode_claims(lane: Lane, cluster: &[u8; 32]) -> Vec<u8> {
-    [
-        MAGIC.as_slice(),
-        &PROTOCOL_VERSION.to_le_bytes(),
-        &[encode_lane(lane)],
-        cluster,
-    ]
-    .concat()
+    claims_with(encode_lane(lane), cluster)
+}
+
+fn claims_with(lane: u8, cluster: &[u8; 32]) -> Vec<u8> {
+    [MAGIC.as_slice(), &PROTOCOL_VERSION.to_le_bytes(), &[lane], cluster].concat()
 }
 
 pub fn decode_claims(claims: &[u8]) -> Option<Claims> {
@@ -367,119 +393,4 @@ fn is_key_rejection(alert: AlertDescription) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use proptest::prelude::{Just, any, prop_assert, prop_assert_eq, prop_oneof, proptest};
-
-    use crate::identity::Identity;
-    use crate::tls::{decode_key, encode_key};
-
-    const BINDING: [u8; 32] = [7; 32];
-
-    fn handshaker(secret: u8, cluster: u8) -> Handshaker {
-        let credentials = Credentials::new(&Identity::generate());
-        Handshaker {
-            credentials,
-            secret: ClusterSecret::new([secret; 32]),
-            cluster: [cluster; 32],
-        }
-    }
-
-    fn hello(from: &Handshaker, role: Role, binding: &[u8; 32]) -> [u8; HELLO_BYTES] {
-        let claims = encode_claims(Lane::Bulk, &from.cluster);
-        let proof = hmac::sign(&from.key(), &proof_input(role, binding, &claims));
-        [claims.as_slice(), proof.as_ref()].concat().try_into().unwrap()
-    }
-
-    proptest! {
-        #[test]
-        fn claims_round_trip(
-            cluster in any::<[u8; 32]>(),
-            lane in prop_oneof![Just(Lane::Control), Just(Lane::Bulk)],
-            cut in 0..HELLO_BYTES - PROOF_BYTES,
-        ) {
-            let encoded = encode_claims(lane, &cluster);
-            let read = decode_claims(&encoded).unwrap();
-            prop_assert_eq!((read.magic, read.version, read.cluster), (MAGIC, PROTOCOL_VERSION, cluster));
-            prop_assert_eq!(decode_lane(read.lane), Some(lane));
-            prop_assert!(decode_claims(&encoded[..cut]).is_none());
-        }
-
-        #[test]
-        fn public_key_round_trips(key in any::<[u8; 32]>(), cut in 0..44_usize) {
-            let shown = encode_key(PeerId(key));
-            prop_assert_eq!(decode_key(&shown), Some(PeerId(key)));
-            prop_assert_eq!(decode_key(&shown[..cut]), None);
-        }
-    }
-
-    #[test]
-    fn proof_is_bound_to_secret_session_and_role() {
-        let ours = handshaker(1, 1);
-        assert_eq!(
-            ours.verify_hello(&hello(&handshaker(1, 1), Role::Dials, &BINDING), Role::Dials, &BINDING),
-            Ok(Lane::Bulk)
-        );
-        let rejected = [
-            (hello(&handshaker(2, 1), Role::Dials, &BINDING), "another secret"),
-            (hello(&handshaker(1, 1), Role::Dials, &[8; 32]), "another session"),
-            (
-                hello(&handshaker(1, 1), Role::Listens, &BINDING),
-                "our own proof sent back",
-            ),
-        ];
-        for (hello, what) in rejected {
-            assert_eq!(
-                ours.verify_hello(&hello, Role::Dials, &BINDING),
-                Err(HandshakeError::SecretDiffers),
-                "{what}"
-            );
-        }
-    }
-
-    #[test]
-    fn hello_with_any_modified_byte_is_rejected() {
-        let ours = handshaker(1, 1);
-        for position in 0..HELLO_BYTES {
-            let mut hello = hello(&handshaker(1, 1), Role::Dials, &BINDING);
-            hello[position] ^= 1;
-            assert!(
-                ours.verify_hello(&hello, Role::Dials, &BINDING).is_err(),
-                "byte {position}"
-            );
-        }
-    }
-
-    #[test]
-    fn only_certificate_alerts_count_as_key_rejection() {
-        let encoded = |alert| HandshakeError::from(io::Error::other(rustls::Error::AlertReceived(alert)));
-        for error in [CertificateError::ApplicationVerificationFailure, other_key()] {
-            assert!(matches!(encoded(error.into()), HandshakeError::Refused(_)));
-        }
-        for alert in [AlertDescription::ProtocolVersion, AlertDescription::HandshakeFailure] {
-            assert!(matches!(encoded(alert), HandshakeError::Tls(_)));
-        }
-    }
-
-    fn other_key() -> CertificateError {
-        CertificateError::Other(OtherError(Arc::new(UnexpectedKey(PeerId([1; 32])))))
-    }
-
-    #[test]
-    fn cluster_and_version_mismatches_report_both_values() {
-        let ours = handshaker(1, 1);
-        let other_cluster = hello(&handshaker(1, 2), Role::Dials, &BINDING);
-        let differs = HandshakeError::ClusterDiffers {
-            ours: "01010101".into(),
-            theirs: "02020202".into(),
-        };
-        assert_eq!(ours.verify_hello(&other_cluster, Role::Dials, &BINDING), Err(differs));
-        let mut other_version = hello(&handshaker(1, 1), Role::Dials, &BINDING);
-        other_version[MAGIC.len()] = 9;
-        let differs = HandshakeError::VersionDiffers {
-            ours: PROTOCOL_VERSION,
-            theirs: 9,
-        };
-        assert_eq!(ours.verify_hello(&other_version, Role::Dials, &BINDING), Err(differs));
-    }
-}
+mod tests;

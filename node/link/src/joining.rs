@@ -9,9 +9,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, TlsStream};
-use trellis_env::Boxed;
+use trellis_env::{Boxed, Env};
 
 use crate::PeerId;
 use crate::handshake::{HandshakeError, Stream};
@@ -43,13 +42,14 @@ pub(crate) async fn respond(host: &dyn Host, guest: PeerId, mut stream: Stream) 
 
 /// Sends a join request to the node with the key `host` at `address`, and returns the reply.
 pub async fn send_request(
+    env: &Env,
     identity: &Identity,
     host: PeerId,
     address: &str,
     request: &[u8],
 ) -> Result<Bytes, HandshakeError> {
     let connector = TlsConnector::from(Arc::new(Credentials::new(identity).join(host)));
-    let socket = BufReader::new(TcpStream::connect(address).await?);
+    let socket = BufReader::new(crate::tcp::connect(env, address).await?);
     let mut stream = TlsStream::from(connector.connect(tls::server_name(), socket).await?);
     write(&mut stream, request).await?;
     Ok(read(&mut stream).await?)

@@ -3,11 +3,11 @@
 //! The rest of a node sends requests through [`Network`] and serves them through [`Service`]. [`Mesh`] implements the
 //! network over TLS, and [`simulated`] implements it deterministically from a seed.
 //!
-//! In a mesh, every node keeps two connections to every peer, one per [`Lane`]. A node sends requests only over the
-//! connections that it dialed. Two nodes therefore never need to agree on which of two simultaneous connections to
-//! keep, and a firewall that blocks one direction does not affect the other.
+//! In a mesh, every node keeps two connections to every peer, one per [`Lane`]. Each connection carries requests in one
+//! direction, so two nodes never need to agree on which of two simultaneous connections to keep. A node dials its own
+//! connections if it can; otherwise the peer opens them on request (`reversal`).
 //!
-//! `listening` and `dialing` open connections, and `handshake` authenticates them with `tls` and `identity`.
+//! `listening` and `dialing` open connections with `tcp`, and `handshake` authenticates them with `tls` and `identity`.
 //! `connection` transfers frames within `limits`; `calling` and `serving` are its two sides.
 //!
 //! This crate is internal: its interface can change in any release. Other programs use `trellis-node`.
@@ -25,10 +25,12 @@ mod limits;
 mod listening;
 pub mod mesh;
 mod queue;
+mod reversal;
 mod roster;
 mod serving;
 pub mod simulated;
 mod socket;
+pub mod tcp;
 pub mod tls;
 mod traffic;
 
@@ -79,6 +81,8 @@ pub const SINCE_RANGE_DIGESTS: u16 = 14;
 pub const SINCE_LOCAL_READS: u16 = 15;
 /// The first link version in which a node can fetch the commit position that a peer has recorded for it.
 pub const SINCE_RECALL: u16 = 16;
+/// The first link version with reversed connections, and with reports of missing connections.
+pub const SINCE_REVERSED_CONNECTIONS: u16 = 16;
 /// The first link version in which long messages are sent in fragments, and calls can be cancelled.
 const SINCE_FRAGMENTS: u16 = 16;
 /// The first link version in which a replica can be asked to fetch a new block from another replica.

@@ -92,7 +92,7 @@ pub struct Timing {
     /// The interval between pings. It should be a fraction of `peer_silence_ms`.
     #[serde(rename = "heartbeat_interval_ms", alias = "beat_interval_ms")]
     pub beat_interval_ms: u64,
-    /// The time limit for establishing a connection, from the TCP connect to the second hello.
+    /// The time limit for opening a TCP connection, and again for the handshake on it.
     pub handshake_timeout_ms: u64,
     /// The minimum delay between two attempts to connect to a peer.
     pub reconnect_min_ms: u64,

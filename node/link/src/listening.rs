@@ -9,7 +9,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 
-use crate::connection::{CloseReason, Side};
+use crate::connection::{CloseReason, Connection, Side};
 use crate::handshake::{self, Caller, HandshakeError, Stream};
 use crate::mesh::Shared;
 use crate::serving::Serving;
@@ -42,7 +42,9 @@ pub(crate) struct IncomingConnections {
 }
 
 /// One incoming connection.
-struct IncomingConnection {
+pub(crate) struct IncomingConnection {
+    pub connection: Arc<Connection>,
+    pub version: u16,
     stop: CancellationToken,
     from: IpAddr,
 }
@@ -114,11 +116,11 @@ async fn respond(shared: Arc<Shared>, socket: TcpStream, from: SocketAddr, permi
         }
         Ok(Caller::Peer(id, lane, stream)) => {
             drop(permit);
-            match shared.incoming.enter(&shared, id, lane, from.ip().to_canonical()) {
-                Some(entry) => serve(&shared, id, &entry, lane, stream).await,
-                None => shared
-                    .incoming
-                    .log_rejection(&shared, from, "too many open connections"),
+            serve(shared, id, lane, from, stream).await;
+        }
+        Ok(Caller::Reversed(id, lane, stream)) => {
+            if let Some(peer) = shared.roster.get(id) {
+                peer.offer_reversed(lane, stream);
             }
         }
         Ok(Caller::Misdirected) => shared.record_misdirected(from, true),
@@ -131,15 +133,27 @@ async fn respond(shared: Arc<Shared>, socket: TcpStream, from: SocketAddr, permi
     }
 }
 
-async fn serve(shared: &Shared, peer: PeerId, entry: &Arc<IncomingConnection>, lane: Lane, stream: Stream) {
+/// Serves the requests on an authenticated connection until it closes. `from` is the address of its other end.
+pub(crate) async fn serve(shared: Arc<Shared>, peer: PeerId, lane: Lane, from: SocketAddr, stream: Stream) {
     let version = handshake::version(&stream);
     let connection = Arc::new(shared.connection(peer, lane, version, Side::Listener));
+    let entry = Arc::new(IncomingConnection {
+        connection: Arc::clone(&connection),
+        version,
+        stop: shared.stop.child_token(),
+        from: from.ip().to_canonical(),
+    });
+    if !shared.incoming.enter(&shared, peer, lane, &entry) {
+        return shared
+            .incoming
+            .log_rejection(&shared, from, "too many open connections");
+    }
     let serving = Serving::new(Arc::clone(&connection), peer, version, Arc::clone(&shared.service));
     let close_reason = connection
         .run(stream, &serving, &entry.stop, shared.finish.cancelled())
         .await;
     serving.close();
-    shared.incoming.leave(peer, lane, entry);
+    shared.incoming.leave(peer, lane, &entry);
     shared.roster.changed();
     match close_reason {
         CloseReason::Violated(violation) => tracing::warn!(%peer, ?lane, %violation, "incoming peer connection closed"),
@@ -155,29 +169,33 @@ impl IncomingConnections {
         self.connections.lock().expect("the lock is not poisoned").is_empty()
     }
 
-    /// Registers a connection, or returns `None` at the limit. It replaces the peer's previous connection on this lane:
+    /// Registers a connection, or returns `false` at the limit. It replaces the peer's previous connection on this lane:
     /// a peer that dials again has abandoned that connection, even if this node has not noticed yet.
-    fn enter(&self, shared: &Shared, id: PeerId, lane: Lane, from: IpAddr) -> Option<Arc<IncomingConnection>> {
-        let stop = shared.stop.child_token();
-        let entry = Arc::new(IncomingConnection { stop, from });
+    fn enter(&self, shared: &Shared, id: PeerId, lane: Lane, entry: &Arc<IncomingConnection>) -> bool {
         let mut connections = self.connections.lock().expect("the lock is not poisoned");
         if connections.len() >= INCOMING_MAX && !connections.contains_key(&(id, lane)) {
-            return None;
+            return false;
         }
-        if let Some(before) = connections.insert((id, lane), Arc::clone(&entry)) {
+        if let Some(before) = connections.insert((id, lane), Arc::clone(entry)) {
             before.stop.cancel();
         }
         drop(connections);
         if let Some(peer) = shared.roster.get(id) {
+            peer.set_source(entry.from);
             peer.arrivals.send_modify(|arrivals| *arrivals += 1);
         }
-        Some(entry)
+        true
+    }
+
+    /// The peer's incoming control connection, if there is one.
+    pub(crate) fn control(&self, peer: PeerId) -> Option<Arc<IncomingConnection>> {
+        let connections = self.connections.lock().expect("the lock is not poisoned");
+        connections.get(&(peer, Lane::Control)).cloned()
     }
 
     /// The source address of the peer's incoming control connection, if there is one.
     pub(crate) fn seen_at(&self, peer: PeerId) -> Option<IpAddr> {
-        let connections = self.connections.lock().expect("the lock is not poisoned");
-        connections.get(&(peer, Lane::Control)).map(|entry| entry.from)
+        self.control(peer).map(|entry| entry.from)
     }
 
     fn leave(&self, peer: PeerId, lane: Lane, entry: &Arc<IncomingConnection>) {
@@ -192,6 +210,7 @@ impl IncomingConnections {
 
     fn log_rejection(&self, shared: &Shared, from: SocketAddr, reason: &str) {
         let now = shared.env.clock.monotonic();
+        let from = SocketAddr::new(from.ip().to_canonical(), from.port());
         if let Some(suppressed) =
             self.rejections
                 .lock()

@@ -19,7 +19,9 @@ use crate::listening::{self, IncomingConnections};
 use crate::roster::{PeerStatus, Roster};
 use crate::tls::Credentials;
 use crate::traffic::{Meters, Progress, Traffic};
-use crate::{ClusterSecret, Identity, Lane, LinkError, Message, Network, PeerId, Service, VERSION, dialing, fanout};
+use crate::{
+    ClusterSecret, Identity, Lane, LinkError, Message, Network, PeerId, Service, VERSION, dialing, fanout, reversal,
+};
 
 /// The configuration and dependencies of a [`Mesh`].
 pub struct MeshConfig {
@@ -55,6 +57,20 @@ pub struct Misdirected {
     pub from: IpAddr,
     /// Whether the caller has proved the cluster secret, and belongs to another cluster. Otherwise it can be anyone.
     pub is_authenticated: bool,
+}
+
+/// The control connections to and from one peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Directions {
+    pub peer: PeerId,
+    /// Whether this node can send requests to the peer.
+    pub has_outgoing: bool,
+    /// Whether the peer can send requests to this node.
+    pub has_incoming: bool,
+    /// The link version, or [`VERSION`] without a connection.
+    pub version: u16,
+    /// The time since the last byte on either connection, if there is one.
+    pub silence: Option<Duration>,
 }
 
 /// The state shared by the tasks of a mesh.
@@ -168,6 +184,8 @@ impl Mesh {
             for lane in [Lane::Control, Lane::Bulk] {
                 let keeping = dialing::keep_connected(Arc::clone(&self.shared), Arc::clone(&peer), lane);
                 self.shared.env.spawner.spawn("dial", Box::pin(keeping));
+                let reversing = reversal::open_on_request(Arc::clone(&self.shared), Arc::clone(&peer), lane);
+                self.shared.env.spawner.spawn("reverse", Box::pin(reversing));
             }
         }
     }
@@ -175,6 +193,25 @@ impl Mesh {
     /// The source address of the peer's incoming control connection, if there is one.
     pub fn seen_at(&self, peer: PeerId) -> Option<IpAddr> {
         self.shared.incoming.seen_at(peer)
+    }
+
+    /// The directions in which each peer is connected.
+    #[doc(hidden)]
+    pub fn directions(&self) -> Vec<Directions> {
+        let directions = self.shared.roster.all().into_iter().map(|peer| {
+            let (outgoing, incoming) = (peer.calling(Lane::Control), self.shared.incoming.control(peer.id));
+            let outgoing = outgoing.map(|calling| (calling.version, calling.connection.silence()));
+            let incoming = incoming.map(|entry| (entry.version, entry.connection.silence()));
+            let latest = outgoing.into_iter().chain(incoming).min_by_key(|(_, silence)| *silence);
+            Directions {
+                peer: peer.id,
+                has_outgoing: outgoing.is_some(),
+                has_incoming: incoming.is_some(),
+                version: latest.map_or(VERSION, |(version, _)| version),
+                silence: latest.map(|(_, silence)| silence),
+            }
+        });
+        directions.collect()
     }
 
     /// The latest caller that expected another node at this address, or the first one that was authenticated.

@@ -1,14 +1,15 @@
 //! A node's peers, their addresses, and the state of the outgoing connections to them.
 
 use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 use std::time::Duration;
 
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::calling::Calling;
-use crate::handshake::HandshakeError;
+use crate::handshake::{HandshakeError, Stream};
 use crate::{Lane, PeerId};
 
 /// All peers, and a signal for changes in their state.
@@ -34,12 +35,16 @@ pub(crate) struct Peer {
     bulk: Mutex<LaneSlot>,
     control_demand: Notify,
     bulk_demand: Notify,
+    control_reversals: Notify,
+    bulk_reversals: Notify,
 }
 
 /// The candidate addresses of a peer.
 struct Addresses {
     likeliest_first: Vec<String>,
-    /// The most recently dialed address.
+    /// The source address of the peer's latest incoming connection, which leads to a peer that has been renumbered.
+    source: Option<IpAddr>,
+    /// The address of the latest connection or failure. `None` if that connection was reversed.
     last: Option<String>,
 }
 
@@ -47,8 +52,8 @@ struct Addresses {
 struct LaneSlot {
     state: SlotState,
     connections: u64,
-    /// The number of failed dials since the last connection.
-    misses: usize,
+    /// Takes a reversed connection while the lane is waiting for one.
+    reversed: Option<oneshot::Sender<Stream>>,
     /// The distinct failures that have been logged since the last connection.
     reasons: Vec<HandshakeError>,
 }
@@ -75,7 +80,7 @@ pub struct AddressConflict {
 pub struct PeerStatus {
     /// The peer's ID.
     pub peer: PeerId,
-    /// The most recently dialed address, or `None` if no address is known.
+    /// The most recently dialed address, or else the most likely one. `None` if no address is known.
     pub address: Option<String>,
     /// Set if a different node responded at one of the peer's addresses, and the peer has not been reached since.
     pub taken: Option<AddressConflict>,
@@ -163,6 +168,11 @@ impl Roster {
         added
     }
 
+    pub(crate) fn all(&self) -> Vec<Arc<Peer>> {
+        let peers = self.peers.read().expect("the lock is not poisoned");
+        peers.values().cloned().collect()
+    }
+
     pub(crate) fn status(&self) -> Vec<PeerStatus> {
         self.peers
             .read()
@@ -191,14 +201,15 @@ impl Peer {
             Mutex::new(LaneSlot {
                 state: SlotState::Connecting,
                 connections: 0,
-                misses: 0,
+                reversed: None,
                 reasons: Vec::new(),
             })
         };
         Self {
             id,
             addresses: Mutex::new(Addresses {
-                last: addresses.first().cloned(),
+                source: None,
+                last: None,
                 likeliest_first: addresses,
             }),
             taken: Mutex::default(),
@@ -208,6 +219,8 @@ impl Peer {
             bulk: slot(),
             control_demand: Notify::new(),
             bulk_demand: Notify::new(),
+            control_reversals: Notify::new(),
+            bulk_reversals: Notify::new(),
         }
     }
 
@@ -221,13 +234,20 @@ impl Peer {
         }
     }
 
-    /// Selects the address for this attempt in round-robin order. Returns `None` if no address is known.
-    pub(crate) fn address(&self, attempt: u32) -> Option<String> {
-        let mut current = self.addresses();
-        let turn = attempt as usize % current.likeliest_first.len().max(1);
-        let address = current.likeliest_first.get(turn).cloned();
-        current.last.clone_from(&address);
-        address
+    pub(crate) fn set_source(&self, source: IpAddr) {
+        self.addresses().source = Some(source);
+    }
+
+    /// The addresses to dial: the known ones, and then the peer's source address with the port of the most likely one.
+    pub(crate) fn candidates(&self) -> Vec<String> {
+        let current = self.addresses();
+        let mut candidates = current.likeliest_first.clone();
+        let port = candidates
+            .first()
+            .and_then(|address| address.rsplit_once(':')?.1.parse::<u16>().ok());
+        let inferred = current.source.zip(port).map(|at| SocketAddr::from(at).to_string());
+        candidates.extend(inferred.filter(|address| !current.likeliest_first.contains(address)));
+        candidates
     }
 
     fn addresses(&self) -> MutexGuard<'_, Addresses> {
@@ -250,10 +270,33 @@ impl Peer {
         }
     }
 
-    pub(crate) fn connected(&self, lane: Lane, calling: Arc<Calling>) {
+    /// Notified when the peer requests a reversed connection.
+    pub(crate) fn reversal_requests(&self, lane: Lane) -> &Notify {
+        match lane {
+            Lane::Control => &self.control_reversals,
+            Lane::Bulk => &self.bulk_reversals,
+        }
+    }
+
+    /// Receives the next reversed connection of a lane.
+    pub(crate) fn expect_reversed(&self, lane: Lane) -> oneshot::Receiver<Stream> {
+        let (sender, receiver) = oneshot::channel();
+        self.slot(lane).reversed = Some(sender);
+        receiver
+    }
+
+    /// Hands a reversed connection to its lane, or closes it if the lane is not waiting for one.
+    pub(crate) fn offer_reversed(&self, lane: Lane, stream: Stream) {
+        let waiting = self.slot(lane).reversed.take();
+        if let Some(waiting) = waiting {
+            let _ = waiting.send(stream);
+        }
+    }
+
+    pub(crate) fn connected(&self, lane: Lane, calling: Arc<Calling>, address: Option<String>) {
+        self.addresses().last = address;
         let mut slot = self.slot(lane);
         slot.connections += 1;
-        slot.misses = 0;
         slot.reasons.clear();
         slot.state = SlotState::Connected(calling);
         drop(slot);
@@ -270,43 +313,38 @@ impl Peer {
 
     /// Records a failed dial, and returns whether it deserves a warning.
     ///
-    /// Each reason is reported once between two connections. An I/O error or a timeout is reported only after all
-    /// addresses have been tried, because some of them may be outdated. A wrong key is reported only for the control
-    /// lane, because both lanes reach the same node.
+    /// Each reason is reported once between two connections. A wrong key is reported only for the control lane, because
+    /// both lanes reach the same node.
     pub(crate) fn failed(&self, lane: Lane, address: &str, failure: HandshakeError) -> FailureLog {
         let is_wrong_node = matches!(failure, HandshakeError::WrongKey(_));
         self.record_conflict(address, &failure);
-        let addresses = self.address_count();
+        self.addresses().last = Some(address.to_owned());
         let mut slot = self.slot(lane);
         slot.state = SlotState::Waiting(failure.clone());
-        let may_be_elsewhere = matches!(failure, HandshakeError::Io(_) | HandshakeError::TimedOut);
-        slot.misses += 1;
         let is_logged = slot.reasons.contains(&failure) || slot.reasons.len() == REASONS_MAX;
-        if may_be_elsewhere && slot.misses < addresses || is_logged || is_wrong_node && lane == Lane::Bulk {
+        if is_logged || is_wrong_node && lane == Lane::Bulk {
             return FailureLog::Debug;
         }
         slot.reasons.push(failure);
         FailureLog::Warn
     }
 
-    /// The number of candidate addresses, but at least 1.
-    pub(crate) fn address_count(&self) -> usize {
-        self.addresses().likeliest_first.len().max(1)
-    }
-
     fn record_conflict(&self, address: &str, failure: &HandshakeError) {
-        let mut taken = self.taken();
+        let mut conflict = None;
         if let HandshakeError::WrongKey(Some(by)) = failure {
             let (address, by) = (address.to_owned(), *by);
-            *taken = Some(AddressConflict { address, by });
-        } else if taken.as_ref().is_some_and(|taken| taken.address == address) {
-            // The other node no longer responds at this address either.
-            *taken = None;
+            conflict = Some(AddressConflict { address, by });
         }
+        *self.taken() = conflict;
     }
 
     fn taken(&self) -> MutexGuard<'_, Option<AddressConflict>> {
         self.taken.lock().expect("the lock is not poisoned")
+    }
+
+    fn address(&self) -> Option<String> {
+        let current = self.addresses();
+        current.last.as_ref().or(current.likeliest_first.first()).cloned()
     }
 
     fn status(&self) -> PeerStatus {
@@ -316,7 +354,7 @@ impl Peer {
         let (control, bulk) = (self.slot(Lane::Control).status(), self.slot(Lane::Bulk).status());
         PeerStatus {
             peer: self.id,
-            address: self.addresses().last.clone(),
+            address: self.address(),
             taken: self.taken().clone(),
             round_trip,
             control,

@@ -108,7 +108,8 @@ impl Receive for Serving {
             | Frame::TooLarge { .. }
             | Frame::Failed { .. }
             | Frame::Ping { .. }
-            | Frame::Pong { .. } => Err(Violation::WrongDirection),
+            | Frame::Pong { .. }
+            | Frame::Reverse { .. } => Err(Violation::WrongDirection),
         }
     }
 }

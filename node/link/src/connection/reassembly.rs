@@ -37,7 +37,7 @@ impl Reassembly {
                 self.complete(*number, message, lane)?;
             }
             Frame::Cancel { number } | Frame::Failed { number } => drop(self.take(*number)),
-            Frame::TooLarge { .. } | Frame::Ping { .. } | Frame::Pong { .. } => {}
+            Frame::TooLarge { .. } | Frame::Ping { .. } | Frame::Pong { .. } | Frame::Reverse { .. } => {}
         }
         Ok(Some(frame))
     }

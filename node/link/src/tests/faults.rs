@@ -79,7 +79,8 @@ async fn silent_peer_is_detected_and_reconnected_when_it_recovers() {
         };
         let proxy = Proxy::before(&two.address).await;
         let first = one.start(one_listener, vec![(two.id(), proxy.address.clone())], echo());
-        let _second = two.start(two_listener, vec![one.id_and_address()], echo());
+        // The second node has no peers, so it opens no connection around the proxy.
+        let _second = two.start(two_listener, Vec::new(), echo());
         connected(&first).await;
         proxy.flow.send_replace(Flow::Nothing);
         let calls = [Lane::Control, Lane::Bulk].map(|lane| first.call(two.id(), lane, message("x", "")));

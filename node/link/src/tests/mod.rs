@@ -5,6 +5,7 @@ mod calls;
 mod faults;
 mod proxy;
 mod rejections;
+mod routers;
 
 use std::future::Future;
 use std::sync::Arc;

@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 
 use super::*;
 use crate::frame::HEADER_BYTES;
-use crate::handshake::{Handshaker, Stream};
+use crate::handshake::{Direction, Handshaker, Stream};
 use crate::tls::Credentials;
 
 /// Starts two nodes after applying `change` to the second, and returns the error with which each fails to reach the
@@ -182,7 +182,10 @@ fn handshaker(node: &Node) -> Handshaker {
 async fn member(one: &Node, two: &Node) -> Stream {
     loop {
         let socket = TcpStream::connect(&one.address).await.unwrap();
-        if let Ok(stream) = handshaker(two).dial(socket, one.id(), Lane::Control).await {
+        if let Ok(stream) = handshaker(two)
+            .dial(Direction::Forward, socket, one.id(), Lane::Control)
+            .await
+        {
             return stream;
         }
     }

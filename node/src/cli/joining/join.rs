@@ -80,13 +80,13 @@ impl Join {
         };
         let join_request = serde_json::to_vec(&join_request)?;
         let response = runtime.block_on(async {
-            let request = send_request(&identity, invitation.host, &invitation.address, &join_request);
+            let request = send_request(&env, &identity, invitation.host, &invitation.address, &join_request);
             tokio::time::timeout(RESPONSE_TIMEOUT, request).await
         });
         let unreached = |why: String| {
             format!(
                 "cannot reach the node at {}: {why}. Check that it is running and that its firewall allows connections to \
-                 that port",
+                 that port. If its site can only dial out, run `trellis invite` on a node at another site",
                 invitation.address
             )
         };

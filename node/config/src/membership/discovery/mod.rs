@@ -167,7 +167,7 @@ impl Discovery<'_> {
         if peer == self.address {
             return Ok(own.clone());
         }
-        let reply = self.env.timeout(QUERY_TIMEOUT, endpoint.query(peer)).await;
+        let reply = self.env.timeout(QUERY_TIMEOUT, endpoint.query(self.env, peer)).await;
         let reply = reply.unwrap_or(Err(HandshakeError::TimedOut)).map_err(|error| {
             match error == HandshakeError::SecretDiffers {
                 true => "it has a different cluster secret".to_owned(),

@@ -1,0 +1,116 @@
+//! Tests of hellos and their proofs.
+
+use super::*;
+use proptest::prelude::{Just, any, prop_assert, prop_assert_eq, prop_oneof, proptest};
+
+use crate::identity::Identity;
+use crate::tls::{decode_key, encode_key};
+
+const BINDING: [u8; 32] = [7; 32];
+
+fn handshaker(secret: u8, cluster: u8) -> Handshaker {
+    let credentials = Credentials::new(&Identity::generate());
+    Handshaker {
+        credentials,
+        secret: ClusterSecret::new([secret; 32]),
+        cluster: [cluster; 32],
+    }
+}
+
+fn hello(from: &Handshaker, role: Role, binding: &[u8; 32]) -> [u8; HELLO_BYTES] {
+    let claims = encode_claims(Lane::Bulk, &from.cluster);
+    let proof = hmac::sign(&from.key(), &proof_input(role, binding, &claims));
+    [claims.as_slice(), proof.as_ref()].concat().try_into().unwrap()
+}
+
+proptest! {
+    #[test]
+    fn claims_round_trip(
+        cluster in any::<[u8; 32]>(),
+        lane in prop_oneof![Just(Lane::Control), Just(Lane::Bulk)],
+        cut in 0..HELLO_BYTES - PROOF_BYTES,
+    ) {
+        let encoded = encode_claims(lane, &cluster);
+        let read = decode_claims(&encoded).unwrap();
+        prop_assert_eq!((read.magic, read.version, read.cluster), (MAGIC, PROTOCOL_VERSION, cluster));
+        prop_assert_eq!(decode_lane(read.lane), Some(lane));
+        prop_assert!(decode_claims(&encoded[..cut]).is_none());
+    }
+
+    #[test]
+    fn public_key_round_trips(key in any::<[u8; 32]>(), cut in 0..44_usize) {
+        let shown = encode_key(PeerId(key));
+        prop_assert_eq!(decode_key(&shown), Some(PeerId(key)));
+        prop_assert_eq!(decode_key(&shown[..cut]), None);
+    }
+}
+
+#[test]
+fn proof_is_bound_to_secret_session_and_role() {
+    let ours = handshaker(1, 1);
+    assert_eq!(
+        ours.verify_hello(&hello(&handshaker(1, 1), Role::Dials, &BINDING), Role::Dials, &BINDING),
+        Ok(Lane::Bulk)
+    );
+    let rejected = [
+        (hello(&handshaker(2, 1), Role::Dials, &BINDING), "another secret"),
+        (hello(&handshaker(1, 1), Role::Dials, &[8; 32]), "another session"),
+        (
+            hello(&handshaker(1, 1), Role::Listens, &BINDING),
+            "our own proof sent back",
+        ),
+    ];
+    for (hello, what) in rejected {
+        assert_eq!(
+            ours.verify_hello(&hello, Role::Dials, &BINDING),
+            Err(HandshakeError::SecretDiffers),
+            "{what}"
+        );
+    }
+}
+
+#[test]
+fn hello_with_any_modified_byte_is_rejected() {
+    let ours = handshaker(1, 1);
+    for position in 0..HELLO_BYTES {
+        let mut hello = hello(&handshaker(1, 1), Role::Dials, &BINDING);
+        hello[position] ^= 1;
+        assert!(
+            ours.verify_hello(&hello, Role::Dials, &BINDING).is_err(),
+            "byte {position}"
+        );
+    }
+}
+
+#[test]
+fn only_certificate_alerts_count_as_key_rejection() {
+    let encoded = |alert| HandshakeError::from(io::Error::other(rustls::Error::AlertReceived(alert)));
+    for error in [CertificateError::ApplicationVerificationFailure, other_key()] {
+        assert!(matches!(encoded(error.into()), HandshakeError::Refused(_)));
+    }
+    for alert in [AlertDescription::ProtocolVersion, AlertDescription::HandshakeFailure] {
+        assert!(matches!(encoded(alert), HandshakeError::Tls(_)));
+    }
+}
+
+fn other_key() -> CertificateError {
+    CertificateError::Other(OtherError(Arc::new(UnexpectedKey(PeerId([1; 32])))))
+}
+
+#[test]
+fn cluster_and_version_mismatches_report_both_values() {
+    let ours = handshaker(1, 1);
+    let other_cluster = hello(&handshaker(1, 2), Role::Dials, &BINDING);
+    let differs = HandshakeError::ClusterDiffers {
+        ours: "01010101".into(),
+        theirs: "02020202".into(),
+    };
+    assert_eq!(ours.verify_hello(&other_cluster, Role::Dials, &BINDING), Err(differs));
+    let mut other_version = hello(&handshaker(1, 1), Role::Dials, &BINDING);
+    other_version[MAGIC.len()] = 9;
+    let differs = HandshakeError::VersionDiffers {
+        ours: PROTOCOL_VERSION,
+        theirs: 9,
+    };
+    assert_eq!(ours.verify_hello(&other_version, Role::Dials, &BINDING), Err(differs));
+}

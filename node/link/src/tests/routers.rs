@@ -1,0 +1,128 @@
+//! Peers behind home routers: unreachable ports, outdated addresses and silently dropped connections.
+
+use tokio::net::TcpSocket;
+
+use super::proxy::{Flow, Proxy};
+use super::*;
+
+/// An address that drops connection requests, because its listener's queue is full.
+struct SilentAddress {
+    address: String,
+    _listener: TcpListener,
+    _queued: tokio::net::TcpStream,
+}
+
+impl SilentAddress {
+    async fn new() -> Self {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let listener = socket.listen(0).unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        Self {
+            _queued: tokio::net::TcpStream::connect(&address).await.unwrap(),
+            _listener: listener,
+            address,
+        }
+    }
+}
+
+async fn assert_calls_succeed(from: &Mesh, to: PeerId) {
+    for lane in [Lane::Control, Lane::Bulk] {
+        let block = message("x", vec![7; 100_000]);
+        assert_eq!(from.call(to, lane, block.clone()).await, Ok(block));
+    }
+}
+
+/// The timeout is effectively infinite, so the second address is reached only if both are tried concurrently.
+#[tokio::test]
+async fn silent_address_does_not_block_the_next_one() {
+    with_timeout(async {
+        let ((mut one, one_listener), (two, two_listener)) = (Node::new().await, Node::new().await);
+        one.timing.handshake_timeout_ms = u64::from(u32::MAX);
+        let silent = SilentAddress::new().await;
+        let first = one.start(one_listener, vec![], echo());
+        let _second = two.start(two_listener, vec![], echo());
+        first.set_peers(vec![(two.id(), vec![silent.address.clone(), two.address.clone()])]);
+        connected(&first).await;
+        assert_eq!(first.status()[0].address.as_ref(), Some(&two.address));
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn address_that_stalls_the_handshake_is_skipped() {
+    with_timeout(async {
+        let ((mut one, one_listener), (two, two_listener)) = (Node::new().await, Node::new().await);
+        one.timing.handshake_timeout_ms = 300;
+        let proxy = Proxy::before(&two.address).await;
+        proxy.flow.send_replace(Flow::Nothing);
+        let first = one.start(one_listener, vec![], echo());
+        let _second = two.start(two_listener, vec![], echo());
+        first.set_peers(vec![(two.id(), vec![proxy.address.clone(), two.address.clone()])]);
+        connected(&first).await;
+    })
+    .await;
+}
+
+/// The peer is stopped from opening a reversed connection, like one of an older version.
+#[tokio::test]
+async fn renumbered_peer_is_dialed_at_the_source_address_of_its_connection() {
+    with_timeout(async {
+        let ((one, one_listener), (two, two_listener)) = (Node::new().await, Node::new().await);
+        let first = one.start(one_listener, vec![], echo());
+        let second = two.start(two_listener, vec![one.id_and_address()], echo());
+        connected(&second).await;
+        assert_calls_succeed(&second, one.id()).await;
+        second.set_peers(vec![(one.id(), vec![])]);
+        let outdated = two.address.replace("127.0.0.1", "127.0.0.2");
+        first.set_peers(vec![(two.id(), vec![outdated])]);
+        connected(&first).await;
+        assert_eq!(first.status()[0].address.as_ref(), Some(&two.address));
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn peer_that_only_dials_out_is_called_through_reversed_connections_also_after_its_router_restarts() {
+    with_timeout(async {
+        let ((mut one, one_listener), (mut two, two_listener)) = (Node::new().await, Node::new().await);
+        let timing = Timing {
+            peer_silence_ms: 1_000,
+            beat_interval_ms: 50,
+            ..one.timing
+        };
+        (one.timing, two.timing) = (timing, timing);
+        let (router, silent) = (Proxy::before(&one.address).await, SilentAddress::new().await);
+        let first = one.start(one_listener, vec![(two.id(), silent.address.clone())], echo());
+        let second = two.start(two_listener, vec![(one.id(), router.address.clone())], echo());
+        connected(&first).await;
+        connected(&second).await;
+        assert_calls_succeed(&first, two.id()).await;
+        assert_calls_succeed(&second, one.id()).await;
+
+        router.flow.send_replace(Flow::Nothing);
+        for lane in [Lane::Control, Lane::Bulk] {
+            assert!(first.call(two.id(), lane, message("x", "")).await.is_err());
+        }
+        router.flow.send_replace(Flow::Everything);
+        connected(&first).await;
+        assert_calls_succeed(&first, two.id()).await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn new_peer_without_an_address_is_called_through_reversed_connections() {
+    with_timeout(async {
+        let ((one, one_listener), (two, two_listener)) = (Node::new().await, Node::new().await);
+        let first = one.start(one_listener, vec![], echo());
+        let second = two.start(two_listener, vec![one.id_and_address()], echo());
+        connected(&second).await;
+        first.set_peers(vec![(two.id(), vec![])]);
+        connected(&first).await;
+        assert_calls_succeed(&first, two.id()).await;
+        let directions = second.directions()[0];
+        assert!(directions.has_outgoing && directions.has_incoming);
+    })
+    .await;
+}
