@@ -7,6 +7,7 @@ pub(crate) mod first_start;
 pub(crate) mod front;
 pub mod node;
 mod operator;
+pub(crate) mod peer_listener;
 pub mod preflight;
 pub(crate) mod provisional;
 pub(crate) mod runtime;

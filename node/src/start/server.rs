@@ -5,14 +5,14 @@ use std::path::Path;
 use tokio::net::TcpListener;
 use trellis_admin::metrics::MetricsPort;
 use trellis_cluster::first_layout::FirstLayoutState;
-use trellis_cluster::folder::NodeFolder;
+use trellis_cluster::folder::{NodeFolder, read_name};
 use trellis_config::{ADMIN_PORT, AdminListen, Config, ConfigError, K2vConfig, kept_layout};
 use trellis_env::{Boxed, Env};
 use trellis_s3api::port::Port;
 use trellis_s3api::tls::UnusableCertificate;
 
 use super::first_start::FirstStart;
-use super::preflight;
+use super::{peer_listener, preflight};
 use crate::front::{AdminPort, Ports};
 use crate::node::{Node, Setup, StartError, listen};
 
@@ -59,7 +59,7 @@ impl Listeners {
                 Some(address) => Some(listen(address, "K2V").await?),
                 None => None,
             },
-            link: listen(config.links.listen, "peer connections").await?,
+            link: peer_listener::open(config.links.listen, own_address(config).as_deref()).await?,
             metrics: match config.metrics.listen {
                 Some(address) => Some(listen(address, "Prometheus").await?),
                 None => None,
@@ -68,6 +68,15 @@ impl Listeners {
             admin: listen_for_admin(config).await?,
         })
     }
+}
+
+/// The address at which peers dial this node, if the configuration has one.
+fn own_address(config: &Config) -> Option<String> {
+    config.links.advertise.clone().or_else(|| {
+        let name = read_name(&config.data_folder).ok()?;
+        let own = config.initial_layout.nodes.iter().find(|node| node.id == name)?;
+        Some(own.address.clone())
+    })
 }
 
 async fn listen_for_admin(config: &Config) -> Result<Option<TcpListener>, StartError> {
@@ -116,6 +125,7 @@ pub async fn start_with_k2v(env: &Env, config: &Config, k2v: &K2vConfig, path: &
         corrected.map_err(StartError::from)?;
         tracing::info!("initial layout replaced, because no data was stored yet and no other node had joined");
     }
+    let links = link.local_addr().unwrap_or(config.links.listen);
     let admin = admin.map(|listener| AdminPort::new(listener, report.certificates.clone()));
     let console = admin.as_ref().map(|admin| admin.url.clone());
     let k2v_port = k2v_listener.map(|listener| Port::new(listener, report.certificates.clone()));
@@ -152,7 +162,7 @@ pub async fn start_with_k2v(env: &Env, config: &Config, k2v: &K2vConfig, path: &
     if let Some(url) = console {
         tracing::info!(%url, "serving the console and the admin API");
     }
-    tracing::info!(s3 = %config.s3.listen, links = %config.links.listen, "listening");
+    tracing::info!(s3 = %config.s3.listen, %links, "listening");
     match first.key {
         None => node.serving(),
         Some(_) => env.spawner.spawn("first-key", run_first_start(env, &node, first)),

@@ -19,7 +19,7 @@ use super::with_port;
 use crate::cli::CliResult;
 use crate::cli::running::{LogOptions, Signals, runtime};
 use crate::cli::terminal::output::print_line;
-use crate::node::listen;
+use crate::start::peer_listener;
 
 type Failure = Box<dyn Error + Send + Sync>;
 
@@ -105,7 +105,7 @@ impl Discover {
             },
             join_only: self.join_only,
         };
-        let listener = listen(self.links, "peer connections").await?;
+        let listener = peer_listener::open(self.links, Some(&discovery.address)).await?;
         let found = signals.or_start(discovery.run(listener)).await;
         let layout = found.ok_or("interrupted before a cluster was found")??;
         if layout.nodes.iter().all(|node| node.id != folder.name()) {

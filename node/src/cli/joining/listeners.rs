@@ -1,14 +1,14 @@
 //! The listen addresses of a new node.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use clap::Args;
-use trellis_config::membership::joining::OtherListeners;
+use trellis_config::membership::joining::{OtherListeners, has_ipv6_address};
 use trellis_config::variables::{Variables, invalid};
 use trellis_config::{AdminListen, ConfigError, parse_admin_listen, parse_listen};
 
 const DEFAULT_S3: (Ipv4Addr, u16) = (Ipv4Addr::LOCALHOST, 3900);
-const DEFAULT_LINKS: (Ipv4Addr, u16) = (Ipv4Addr::UNSPECIFIED, 3901);
+const DEFAULT_LINKS_PORT: u16 = 3901;
 
 #[derive(Debug, Args)]
 pub(super) struct ListenOptions {
@@ -28,7 +28,8 @@ pub(super) struct ListenOptions {
     /// The listen address for K2V, such as 0.0.0.0:3905. Disabled by default.
     #[arg(long, value_name = "ADDR", value_parser = parse_listen)]
     k2v: Option<SocketAddr>,
-    /// The listen address for connections from other nodes. The default is 0.0.0.0:3901.
+    /// The listen address for connections from other nodes. The default is port 3901 on all IPv4 addresses, and
+    /// on all IPv6 addresses if the machine has one.
     #[arg(long, value_name = "ADDR", value_parser = parse_listen)]
     links: Option<SocketAddr>,
 }
@@ -38,8 +39,15 @@ impl ListenOptions {
         Ok(choose(variables, "s3", self.s3, parse_listen)?.unwrap_or(DEFAULT_S3.into()))
     }
 
-    pub(super) fn links(&self, variables: &Variables) -> Result<SocketAddr, ConfigError> {
-        Ok(choose(variables, "links", self.links, parse_listen)?.unwrap_or(DEFAULT_LINKS.into()))
+    /// `address` is the address at which other machines reach this one, if it was specified.
+    pub(super) fn links(&self, variables: &Variables, address: Option<&str>) -> Result<SocketAddr, ConfigError> {
+        let is_ipv6 = address.is_some_and(|address| address.starts_with('[') || address.parse::<Ipv6Addr>().is_ok());
+        let all: IpAddr = match is_ipv6 || has_ipv6_address() {
+            true => Ipv6Addr::UNSPECIFIED.into(),
+            false => Ipv4Addr::UNSPECIFIED.into(),
+        };
+        let chosen = choose(variables, "links", self.links, parse_listen)?;
+        Ok(chosen.unwrap_or(SocketAddr::new(all, DEFAULT_LINKS_PORT)))
     }
 
     pub(super) fn others(&self, variables: &Variables) -> Result<OtherListeners, ConfigError> {

@@ -90,8 +90,8 @@ impl MachineOptions {
             None if is_root && chosen.is_none() => SYSTEM_CONFIG.into(),
             None => data.with_file_name("trellis.toml"),
         };
-        let links = self.listen.links(&variables)?;
         let address = self.address.clone().or(variables.value("TRELLIS_LINKS_ADVERTISE")?);
+        let links = self.listen.links(&variables, address.as_deref())?;
         let installation = Installation {
             config,
             data,

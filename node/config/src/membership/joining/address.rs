@@ -5,12 +5,23 @@ use std::net::Ipv4Addr;
 /// The kernel's lists of routes and of local addresses.
 const ROUTES: &str = "/proc/net/route";
 const ADDRESSES: &str = "/proc/net/fib_trie";
+const IPV6_ADDRESSES: &str = "/proc/net/if_inet6";
 
 /// The address of the interface with the default route. Failing that, the first address that is neither loopback nor
 /// link-local.
 pub fn own_address() -> Option<Ipv4Addr> {
     let routes = std::fs::read_to_string(ROUTES).unwrap_or_default();
     likeliest(&routes, &std::fs::read_to_string(ADDRESSES).ok()?)
+}
+
+/// Whether this machine has an IPv6 address that is neither loopback nor link-local.
+pub fn has_ipv6_address() -> bool {
+    lists_global_scope(&std::fs::read_to_string(IPV6_ADDRESSES).unwrap_or_default())
+}
+
+/// Field 3 of each line in `/proc/net/if_inet6` is the scope.
+fn lists_global_scope(listed: &str) -> bool {
+    listed.lines().any(|line| line.split_whitespace().nth(3) == Some("00"))
 }
 
 fn likeliest(routes: &str, listed: &str) -> Option<Ipv4Addr> {
@@ -76,6 +87,16 @@ Local:
      |-- 192.168.1.5
         /32 host LOCAL
 ";
+
+    #[test]
+    fn loopback_and_link_local_ipv6_addresses_do_not_count() {
+        let local =
+            "00000000000000000000000000000001 01 80 10 80 lo\nfe800000000000000000000000000001 02 40 20 80 eth0\n";
+        assert!(!lists_global_scope(local));
+        assert!(lists_global_scope(
+            "20010db8000000000000000000000007 02 40 00 80 eth0\n"
+        ));
+    }
 
     #[test]
     fn interface_with_the_default_route_is_preferred() {

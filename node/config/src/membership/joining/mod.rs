@@ -12,7 +12,7 @@ mod setup;
 
 use serde::{Deserialize, Serialize};
 
-pub use address::own_address;
+pub use address::{has_ipv6_address, own_address};
 pub use invitation::{Invitation, NotAnInvitation};
 pub use invitations::Invitations;
 pub use setup::{CREDENTIALS_FILE, Installation, SetupError, create_cluster, create_node, open_or_create_node};
