@@ -25,6 +25,8 @@ pub mod message {
         GREETING = b'g';
         /// A query about a node's health. The reply starts with the same tag.
         CONDITION = b'h';
+        /// A query for which of the sender's unreachable peers are running.
+        CONNECTIVITY = b'm';
         /// Layout gossip, a layout election, or a query for the state of a node's replicas.
         GOSSIP = b'l';
         /// A query for the commit position that a peer remembers of the sender. The reply starts with the same tag.

@@ -251,6 +251,8 @@ impl Node {
         let needed = needed_by_layouts(coordinator.layouts().clone());
         let discovering = membership.clone().run(mesh.clone(), every, needed, meet(node));
         work(env, "membership", &stop, discovering);
+        let watching = membership.clone().watch_connections(mesh.clone());
+        work(env, "connections", &stop, watching);
         if let Some(secret) = unverified {
             work(env, "secret", &stop, secret.verify_later(env.clone(), store.clone()));
         }

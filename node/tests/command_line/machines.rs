@@ -25,7 +25,7 @@ fn machine(home: &Path, name: &str) -> Vec<String> {
 }
 
 /// Runs `trellis up` or `trellis join`, and returns the running node with the output of the command.
-fn start(home: &Path, name: &str, command: &[&str]) -> (Running, String) {
+pub(crate) fn start(home: &Path, name: &str, command: &[&str]) -> (Running, String) {
     let mut options = machine(home, name);
     if command.contains(&"--replace") {
         // Capacity and zone are inherited.
@@ -42,7 +42,7 @@ fn start(home: &Path, name: &str, command: &[&str]) -> (Running, String) {
     (running, output())
 }
 
-fn invitation(output: &str) -> &str {
+pub(crate) fn invitation(output: &str) -> &str {
     let line = output
         .lines()
         .find_map(|line| line.trim().strip_prefix("trellis join "));

@@ -22,6 +22,7 @@ mod notebook;
 mod partitions;
 mod refused_starts;
 mod rival_applies;
+mod routers;
 mod servers;
 mod shards;
 mod sound_rules;

@@ -279,6 +279,7 @@ impl AdminContext {
             .map(|other| duplicate_node_warning(&other, &components.membership.mine()))
             .into_iter()
             .collect();
+        warnings.extend(super::connections::warnings(self));
         let trust = components.coordinator.replica.dates().trust;
         warnings.extend(super::clock::warning(trust, components.env.clock.wall_us()));
         warnings.extend(corrupt_rows(&components.coordinator.replica.repairs().corrupt.get()));

@@ -5,6 +5,7 @@
 
 mod bucket;
 pub(crate) mod clock;
+mod connections;
 pub(crate) mod context;
 pub mod copies;
 mod descriptors;

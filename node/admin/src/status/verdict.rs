@@ -165,7 +165,11 @@ fn short(id: &str) -> &str {
 }
 
 fn label(status: &Status, id: &str) -> String {
-    match status.nodes.iter().find(|node| node.id == id && !node.name.is_empty()) {
+    node_label(&status.nodes, id)
+}
+
+pub(super) fn node_label(nodes: &[NodeStatus], id: &str) -> String {
+    match nodes.iter().find(|node| node.id == id && !node.name.is_empty()) {
         Some(node) => format!("node {} ({})", node.name, short(id)),
         None => format!("node {}", short(id)),
     }

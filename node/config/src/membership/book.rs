@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use trellis_cluster::folder::NodeName;
 use trellis_link::PeerId;
 
+use super::observed;
 use crate::address::{Hint, is_address};
 
 /// The maximum number of nodes in an address book.
@@ -62,7 +63,10 @@ pub struct StoredContacts {
 #[derive(Debug)]
 pub struct AddressBook {
     mine: Contact,
-    address_source: AddressSource,
+    /// The addresses of this node from its configuration, which come first in its entry.
+    own: Vec<String>,
+    /// The addresses at which peers have observed this node.
+    observed: Vec<SocketAddr>,
     contacts: BTreeMap<PeerId, Contact>,
     introduced: Vec<Hint>,
     configured: Vec<Hint>,
@@ -81,15 +85,6 @@ pub struct AddressBook {
     double: Option<Contact>,
     /// Whether this node has received a tombstone for itself.
     was_dismissed: bool,
-}
-
-/// The source of a node's own addresses.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum AddressSource {
-    /// The configuration specifies them.
-    Configured,
-    /// A peer observed the address, in this incarnation or an earlier one.
-    Observed,
 }
 
 /// The reason why a node's address was not added. Nothing was changed.
@@ -128,10 +123,7 @@ impl AddressBook {
         let valid = written.contacts.into_iter().filter(Contact::is_valid);
         contacts.extend(valid.map(|contact| (contact.name.key, contact)));
         contacts.remove(&name.key);
-        let address_source = match addresses.is_empty() {
-            true => AddressSource::Observed,
-            false => AddressSource::Configured,
-        };
+        let (own, mut observed) = (addresses.clone(), Vec::new());
         let mut mine = Contact {
             name,
             number: 1,
@@ -140,7 +132,8 @@ impl AddressBook {
         };
         if let Some(before) = written.mine.filter(Contact::is_valid) {
             mine.number = before.number;
-            if address_source == AddressSource::Observed {
+            if own.is_empty() {
+                observed.extend(before.addresses.iter().filter_map(|at| at.parse::<SocketAddr>().ok()));
                 mine.addresses.clone_from(&before.addresses);
             }
             if mine != before {
@@ -149,7 +142,8 @@ impl AddressBook {
         }
         AddressBook {
             mine,
-            address_source,
+            own,
+            observed,
             contacts,
             introduced: written.introduced,
             configured,
@@ -341,17 +335,31 @@ impl AddressBook {
         self.forgotten.iter().any(is_match)
     }
 
-    /// Adopts the address at which a peer observes this node, unless the node has a configured or equally good address.
-    /// A loopback address serves peers on the same machine, and is kept only until a peer observes another one.
+    /// Publishes the address at which a peer observes this node, after its configured addresses. It replaces an earlier
+    /// observation of the same kind, such as the previous public IPv4 address. `port` applies if no address is configured.
     pub fn seen_from(&mut self, observed: IpAddr, port: u16) {
-        let held = self.mine.addresses.iter().filter_map(|address| address.parse().ok());
-        let is_as_good = |at: SocketAddr| at.port() == port && (observed.is_loopback() || !at.ip().is_loopback());
-        let has_address = held.into_iter().any(is_as_good);
-        if self.address_source == AddressSource::Observed && !has_address && !observed.is_unspecified() {
-            self.mine.addresses = vec![SocketAddr::new(observed, port).to_string()];
+        if observed.is_unspecified() || observed.is_loopback() && !self.own.is_empty() {
+            return;
+        }
+        let advertised = self.own.first().and_then(|own| own.rsplit_once(':')?.1.parse().ok());
+        observed::update(
+            &mut self.observed,
+            SocketAddr::new(observed, advertised.unwrap_or(port)),
+        );
+        let others = self.observed.iter().map(SocketAddr::to_string);
+        let mut addresses = self.own.clone();
+        addresses.extend(others.filter(|address| !self.own.contains(address)));
+        addresses.truncate(ADDRESSES_MAX);
+        if addresses != self.mine.addresses {
+            self.mine.addresses = addresses;
             self.mine.number = self.mine.number.saturating_add(1);
             self.changed();
         }
+    }
+
+    /// Whether the configuration gives no address of this node, so that it has to publish that of its network interface.
+    pub(super) fn needs_local_address(&self) -> bool {
+        self.own.is_empty()
     }
 
     /// Adds an address that an operator has specified.

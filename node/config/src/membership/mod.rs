@@ -6,12 +6,15 @@
 //! only as seeds.
 
 mod book;
+mod connectivity;
 pub mod discovery;
 pub mod joining;
+mod observed;
 mod recipients;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
@@ -25,6 +28,7 @@ use tokio::sync::Notify;
 
 pub use crate::address::{Hint, is_address};
 pub use book::{AddressBook, CONTACTS_MAX, Contact, ForgetError, IntroduceError, StoredContacts, host};
+pub use connectivity::MissingConnection;
 
 use trellis_cluster::folder::NodeName;
 use trellis_cluster::{decode, encode};
@@ -32,6 +36,7 @@ use trellis_env::tags::message::CONTACTS;
 use trellis_env::{Boxed, Env, secret_file};
 use trellis_link::{Lane, Mesh, Message, Network, PeerId, Service, fanout};
 
+use connectivity::Connectivity;
 use recipients::Recipients;
 
 /// The time limit for a peer's reply.
@@ -83,11 +88,14 @@ pub struct KnownPeer {
 /// A node's address book, and the gossip that keeps it up to date.
 pub struct Membership {
     env: Env,
-    port: u16,
+    listen: SocketAddr,
     file: PathBuf,
     book: Mutex<AddressBook>,
     /// The entry of another process with this node's key, and the time at which it was last detected.
     double: Mutex<Option<(Contact, Duration)>>,
+    /// The address at which each peer last observed this node.
+    observations: Mutex<BTreeMap<PeerId, IpAddr>>,
+    connectivity: Mutex<Connectivity>,
     mesh: OnceLock<Weak<Mesh>>,
     changed: Notify,
     /// Serialises writes to the file.
@@ -108,10 +116,12 @@ impl Membership {
         let book = AddressBook::open(read(&file), name, addresses, host(), configured);
         Arc::new(Membership {
             env,
-            port: listen.port(),
+            listen,
             file,
             book: Mutex::new(book),
             double: Mutex::default(),
+            observations: Mutex::default(),
+            connectivity: Mutex::default(),
             mesh: OnceLock::new(),
             changed: Notify::new(),
             writing: tokio::sync::Mutex::default(),
@@ -270,7 +280,29 @@ impl Membership {
             );
         }
         if let Some(seen_at) = reply.seen_at {
-            book.seen_from(seen_at, self.port);
+            self.adopt_observation(&mut book, peer, seen_at);
+        }
+    }
+
+    /// Publishes the address at which a peer observes this node. Only a change in that peer's observation counts, so that
+    /// peers which observe different addresses do not make the entry alternate between them.
+    fn adopt_observation(&self, book: &mut AddressBook, peer: PeerId, seen_at: IpAddr) {
+        let mut observations = self.observations.lock().unwrap_or_else(PoisonError::into_inner);
+        if observations.insert(peer, seen_at) == Some(seen_at) || seen_at.is_ipv6() && self.listen.is_ipv4() {
+            return;
+        }
+        let before = book.revision();
+        // Nodes behind the same router usually cannot reach each other at its public address.
+        if observed::is_public(seen_at)
+            && book.needs_local_address()
+            && let Some(local) = joining::own_address().map(IpAddr::from)
+            && !observed::is_public(local)
+        {
+            book.seen_from(local, self.listen.port());
+        }
+        book.seen_from(seen_at, self.listen.port());
+        if book.revision() != before {
+            self.changed.notify_one();
         }
     }
 
@@ -375,6 +407,9 @@ impl Service for GossipService {
     }
 
     fn serve_versioned(&self, from: PeerId, version: u16, message: Message) -> Boxed<'static, Message> {
+        if let Some(reply) = self.membership.serve_connectivity(from, &message) {
+            return Box::pin(std::future::ready(reply));
+        }
         let request = message
             .head
             .strip_prefix(&[CONTACTS])

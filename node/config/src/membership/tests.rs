@@ -7,6 +7,7 @@ use trellis_env::choices::Choices;
 use trellis_env::choices::is_kept_as_json;
 use trellis_strategies::from_choices;
 
+use super::connectivity::UnreachablePeer;
 use super::{Contact, ContactsReply, ContactsRequest, Hint, StoredContacts};
 
 fn contact(choices: &mut Choices) -> Contact {
@@ -39,6 +40,13 @@ fn reply(choices: &mut Choices) -> ContactsReply {
     }
 }
 
+fn unreachable_peer(choices: &mut Choices) -> UnreachablePeer {
+    UnreachablePeer {
+        peer: NodeName::arbitrary(choices).key,
+        for_ms: choices.any(),
+    }
+}
+
 fn written(choices: &mut Choices) -> StoredContacts {
     StoredContacts {
         mine: choices.some(contact).pop(),
@@ -53,10 +61,12 @@ proptest! {
         request in from_choices(request),
         reply in from_choices(reply),
         written in from_choices(written),
+        unreachable in from_choices(unreachable_peer),
         cut in any::<usize>(),
     ) {
         assert_encoding_round_trip(&request, cut);
         assert_encoding_round_trip(&reply, cut);
+        assert_encoding_round_trip(&unreachable, cut);
         is_kept_as_json(&written, cut);
     }
 }

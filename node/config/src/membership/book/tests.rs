@@ -93,11 +93,30 @@ fn node_without_an_address_adopts_and_persists_the_observed_one() {
     );
     one.seen_from(IpAddr::from([192, 0, 2, 7]), 3901);
     one.seen_from(IpAddr::from([192, 0, 2, 8]), 3901);
-    assert_eq!(one.mine().addresses, ["192.0.2.7:3901"]);
+    assert_eq!(one.mine().addresses, ["192.0.2.8:3901"], "the node was renumbered");
     let again = book(1, one.written(), &[]);
     assert_eq!((again.mine(), again.revision()), (one.mine(), 1));
     one.seen_from(IpAddr::from([192, 0, 2, 8]), 3911);
     assert_eq!(one.mine().addresses, ["192.0.2.8:3911"], "the port has changed");
+}
+
+#[test]
+fn observed_addresses_follow_the_configured_one_with_its_port_and_one_of_each_kind() {
+    let mut one = book(1, StoredContacts::default(), &["192.0.2.1:4000"]);
+    let mut observe = |address: &str| {
+        one.seen_from(address.parse().unwrap(), 3901);
+        (one.mine().number, one.mine().addresses.join(" "))
+    };
+    for unchanged in ["192.0.2.1", "127.0.0.1"] {
+        assert_eq!(observe(unchanged), (1, "192.0.2.1:4000".to_owned()));
+    }
+    observe("192.168.1.5");
+    observe("192.0.2.2");
+    observe("2001:db8::1");
+    let all = "192.0.2.1:4000 192.0.2.3:4000 [2001:db8::1]:4000 192.168.1.5:4000";
+    assert_eq!(observe("192.0.2.3"), (5, all.to_owned()));
+    assert_eq!(observe("fd00::1"), (5, all.to_owned()), "an entry has at most four");
+    assert!(!observe("192.0.2.1").1.contains("192.0.2.3"));
 }
 
 #[test]

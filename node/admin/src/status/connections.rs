@@ -1,0 +1,50 @@
+//! Warnings about connections that are missing although both nodes are running.
+
+use trellis_config::membership::MissingConnection;
+use trellis_link::PeerId;
+
+use super::context::AdminContext;
+use super::verdict::node_label;
+use super::{NodeRole, NodeStatus};
+
+/// The maximum number of missing connections that a status lists.
+const SHOWN_MAX: usize = 10;
+
+/// Names each missing connection between nodes that have a role, and its remedy.
+pub(super) fn warnings(context: &AdminContext) -> Vec<String> {
+    let missing = context.membership().missing_connections();
+    if missing.is_empty() {
+        return Vec::new();
+    }
+    let (nodes, me) = (context.nodes(), context.name().key);
+    let warnings = missing.into_iter().filter_map(|missing| describe(missing, me, &nodes));
+    warnings.take(SHOWN_MAX).collect()
+}
+
+fn describe(missing: MissingConnection, me: PeerId, nodes: &[NodeStatus]) -> Option<String> {
+    let find = |peer: PeerId| nodes.iter().find(|node| node.id.starts_with(&peer.to_string()));
+    let (from, to, older) = match missing {
+        MissingConnection::Between(one, other) => (one, other, None),
+        MissingConnection::ToOlderPeer(peer) => (me, peer, Some(peer)),
+        MissingConnection::FromOlderPeer(peer) => (peer, me, Some(peer)),
+    };
+    let ends = [find(from)?, find(to)?];
+    // Other nodes do not need a node without a role, but its own operator needs to know why it is cut off.
+    if ends.iter().any(|node| node.role == NodeRole::None) && ![from, to].contains(&me) {
+        return None;
+    }
+    let [from, to] = ends.map(|node| node_label(nodes, &node.id));
+    Some(match older {
+        None => format!(
+            "{from} and {to} are both running, but neither can connect to the other. Forward the peer port to one of \
+             them and allow it in the firewall, or connect their sites with a VPN"
+        ),
+        Some(older) => {
+            let older = node_label(nodes, &find(older)?.id);
+            format!(
+                "{from} cannot connect to {to}, although the opposite direction works. Upgrade {older}, whose version \
+                 needs both directions, or forward the peer port to {to}"
+            )
+        }
+    })
+}
