@@ -57,6 +57,8 @@ use trellis_env::Boxed;
 
 /// The newest link version, which determines the messages that nodes can exchange.
 pub const VERSION: u16 = 16;
+/// The oldest supported link version, which is that of the first release.
+pub const FIRST_VERSION: u16 = 7;
 /// The first link version in which nodes report their health to each other.
 pub const SINCE_CONDITION: u16 = 8;
 /// The first link version with range reads of blocks.

@@ -19,12 +19,13 @@ mod salvage;
 mod shards;
 mod status;
 mod terminal;
+mod version;
 mod webhook;
 mod worker;
 
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use completions::man;
 use credentials::{key, secret, token};
@@ -90,7 +91,15 @@ type CliResult = Result<(), Box<dyn std::error::Error + Send + Sync>>;
 
 /// Runs the command line of this process.
 pub fn run() -> ExitCode {
-    let done = match Cli::parse().command {
+    run_with_commit(None)
+}
+
+/// Like [`run`], for a binary that reports this commit in `--version`.
+pub fn run_with_commit(commit: Option<&str>) -> ExitCode {
+    let long_version: &'static str = version::long_version(commit).leak();
+    let arguments = Cli::command().long_version(long_version).get_matches();
+    let cli = Cli::from_arg_matches(&arguments).unwrap_or_else(|error| error.format(&mut Cli::command()).exit());
+    let done = match cli.command {
         Command::Dev(dev) => dev.run(),
         Command::Up(up) => up.run(),
         Command::Join(join) => join.run(),
@@ -130,7 +139,6 @@ pub fn run() -> ExitCode {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory;
 
     #[test]
     fn the_command_line_is_consistent() {

@@ -39,7 +39,7 @@ use trellis_env::sync;
 pub use blocks::packing::{BlocksConfig, COMPRESSION_LEVEL_MAX, Compression};
 pub use blocks::{BLOCK_MAX_BYTES, Block, BlockName, BlockNames, Blocks, BlocksError, CachedBlock, Urgency};
 pub use data_dir::block_dirs::{BlockFolderError, FolderId};
-pub use data_dir::{DataFolder, FOLDER_FORMAT, OpenError};
+pub use data_dir::{DataFolder, FIRST_FORMAT, FOLDER_FORMAT, OpenError};
 pub use data_dir::{check_format as check_data_dir_format, is_locked};
 pub use disk_rows::DiskRows;
 pub use disks::block_files::{BlockFiles, BlockSetup, DiskWatch};

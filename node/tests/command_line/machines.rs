@@ -143,9 +143,7 @@ fn up_and_two_joins_create_a_cluster_of_three_nodes() {
 }
 
 #[test]
-fn cli_provides_version_help_man_pages_and_completions() {
-    let version = ok(&["--version"]);
-    assert_eq!(version.trim(), format!("trellis {}", env!("CARGO_PKG_VERSION")));
+fn cli_provides_help_man_pages_and_completions() {
     assert!(ok(&["dev", "--help"]).contains("--s3"));
     fails(2, &["dev", "--nodes", "0"]);
     fails(2, &["status", "--data", "a", "--config", "b"]);

@@ -30,4 +30,5 @@ mod stale_copies;
 mod support;
 mod temporary_faults;
 mod three;
+mod version;
 mod webhooks;

@@ -36,7 +36,7 @@ struct Rule {
     never: &'static [&'static str],
 }
 
-const RULES: [Rule; 13] = [
+const RULES: [Rule; 14] = [
     Rule {
         from: "trellis-spec",
         own: &[],
@@ -145,8 +145,16 @@ const RULES: [Rule; 13] = [
         never: &["stateright"],
     },
     Rule {
+        from: "trellis-commit",
+        own: &[],
+        for_tests: &[],
+        only: Some(&[]),
+        never: &[],
+    },
+    Rule {
         from: "trellis-node",
         own: &[
+            "trellis-commit",
             "trellis-spec",
             "trellis-s3api",
             "trellis-env",

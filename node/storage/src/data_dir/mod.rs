@@ -18,7 +18,7 @@ use block_dirs::BlockFolderError;
 /// until then.
 pub const FOLDER_FORMAT: u32 = 11;
 /// The oldest supported format, which new directories start with.
-const FIRST_FORMAT: u32 = 3;
+pub const FIRST_FORMAT: u32 = 3;
 
 const FORMAT_FILE: &str = "format";
 /// The temporary file from which [`replace_file`] creates the format file.
