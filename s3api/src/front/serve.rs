@@ -29,6 +29,7 @@ use crate::http::clock;
 use crate::http::connection::activity::{Activity, OpenBody, OpenRequest};
 use crate::http::connection::descriptors::outside_reserve;
 use crate::http::connection::downloads;
+use crate::http::connection::interim::Interim;
 use crate::http::connection::peer::Peer;
 use crate::http::connection::port::Port;
 use crate::http::connection::socket::Socket;
@@ -231,11 +232,13 @@ async fn drive(
 ) {
     let config = handler.config();
     let builder = builder(config);
-    let socket = Socket::new(connection, activity.clone());
+    let interim = Interim::default();
+    let socket = interim.socket(Socket::new(connection, activity.clone()));
     let service = Requests {
         handler: Arc::clone(&handler),
         peer,
         activity: activity.clone(),
+        interim,
     };
     let connection = pin!(builder.serve_connection(TokioIo::new(socket), service));
     supervise(
@@ -253,6 +256,7 @@ struct Requests {
     handler: Arc<dyn RequestHandler>,
     peer: Peer,
     activity: Activity,
+    interim: Interim,
 }
 
 impl Service<Request<Incoming>> for Requests {
@@ -264,10 +268,15 @@ impl Service<Request<Incoming>> for Requests {
         let client = self.handler.config().proxies.client(self.peer, request.headers());
         request.extensions_mut().insert(client);
         let (handler, activity) = (Arc::clone(&self.handler), self.activity.clone());
+        let interim = self.interim.for_request(&request);
         Box::pin(async move {
             let version = request.version();
             let open = activity.open(version);
-            let response = handler.respond_to(request, &activity).await;
+            let responding = handler.respond_to(request, &activity);
+            let response = match interim {
+                Some(interim) => interim.until(responding).await,
+                None => responding.await,
+            };
             Ok(prepare_response(response, version, &activity, open))
         })
     }

@@ -3,6 +3,7 @@
 pub(crate) mod activity;
 pub(crate) mod descriptors;
 pub(crate) mod downloads;
+pub(crate) mod interim;
 pub mod network;
 pub(crate) mod peer;
 pub mod port;
