@@ -42,6 +42,7 @@ pub use common::key_locks::KeyLocks;
 pub use common::limits::{LimitError, Limits};
 pub use comparison::{compare_now, recheck_blocks};
 pub use coordinator::blocks::{BlockError, BlockFailure};
+pub use coordinator::fetching::{Download, Verifier};
 pub use coordinator::items::{ItemClient, ItemError, ItemPage};
 pub use coordinator::quorum::recorded;
 pub use coordinator::ranges::listing::Listed;

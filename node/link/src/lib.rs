@@ -86,7 +86,7 @@ pub const SINCE_RECALL: u16 = 16;
 /// The first link version with reversed connections, and with reports of missing connections.
 pub const SINCE_REVERSED_CONNECTIONS: u16 = 16;
 /// The first link version in which long messages are sent in fragments, and calls can be cancelled.
-const SINCE_FRAGMENTS: u16 = 16;
+pub const SINCE_FRAGMENTS: u16 = 16;
 /// The first link version in which a replica can be asked to fetch a new block from another replica.
 pub const SINCE_RELAYS: u16 = 16;
 

@@ -42,7 +42,8 @@ pub(super) async fn restore(
             limit: 1,
         };
         let pulled = coordinator.call_member(&place, node, Lane::Bulk, pull);
-        let Ok((CallReply::References { found, .. }, _)) = coordinator.env.timeout(timeout, pulled).await else {
+        let pulled = coordinator.calls.transfer(node, Lane::Bulk, timeout, pulled);
+        let Some((CallReply::References { found, .. }, _)) = pulled.await else {
             continue;
         };
         match found.first().map(|pulled| &pulled.reference) {

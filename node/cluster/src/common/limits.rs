@@ -16,7 +16,7 @@ pub struct Limits {
     /// How long to wait for a replica whose reply is useful but not required.
     #[serde(rename = "straggler_timeout_ms", alias = "patience_ms")]
     pub patience_ms: u64,
-    /// How long a block read waits for one replica before it also queries the next.
+    /// How long a replica may deliver no data before a block read also queries the next.
     pub hedge_ms: u64,
     /// The delay before a request is resent after a lost or rejected connection, within one operation.
     #[serde(rename = "resend_delay_ms", alias = "resend_pause_ms")]

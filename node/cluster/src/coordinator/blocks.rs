@@ -1,9 +1,8 @@
-//! Stores blocks on their replicas, and fetches them.
+//! Stores blocks on their replicas.
 //!
 //! A block and its reference are sent to every replica in one message. Once a majority has persisted both, the
 //! coordinator holds a [`Stored`] proof, without which no row can refer to the block.
 
-use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,7 +15,7 @@ use trellis_spec::block::{StoreReply, Stored};
 use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::{NodeId, ReplicaSets, Verdict};
 use trellis_spec::row::{Block, BlockReference, Placement};
-use trellis_storage::{Block as NamedBlock, CachedBlock, StorageFault, Urgency};
+use trellis_storage::{Block as NamedBlock, StorageFault, Urgency};
 
 use super::Coordinator;
 use super::quorum::misses::{PendingAcks, ack_of};
@@ -56,15 +55,6 @@ impl From<BlockError> for BlockFailure {
     fn from(error: BlockError) -> Self {
         BlockFailure { error, cause: None }
     }
-}
-
-/// Who verifies fetched data.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Verifier {
-    /// The replica, against the checksums of the range.
-    Replica,
-    /// The replica and this node, against the hash of the whole block.
-    Both,
 }
 
 type NodeReply = (NodeId, (CallReply, Bytes));
@@ -194,158 +184,6 @@ impl Coordinator {
             calls.push(Box::pin(async move { (node, received.await) }));
         }
         calls
-    }
-
-    /// The block, if this node has the range `within` in memory. Blocks are addressed by their hash, so the node need
-    /// not be one of its replicas.
-    pub fn cached_block(&self, block: Block, within: &Range<u32>) -> Option<CachedBlock> {
-        self.note_operation();
-        let within = within.start as usize..within.end as usize;
-        let block_store = self.replica.block_store();
-        block_store.cached(block.name, block.length as usize, &within)
-    }
-
-    /// Fetches the range `within` of a block from the nearest replica that has it, and hedges to the next replica if
-    /// that one is slow.
-    #[boxed]
-    pub async fn fetch_within(&self, block: Block, within: Range<u32>) -> Result<Bytes, BlockFailure> {
-        self.fetch_in_time(block, &within, Verifier::Replica).await
-    }
-
-    /// Like [`Self::fetch_within`], but verifies the hash of the whole block. A replica that finds its own copy altered
-    /// repairs it.
-    #[boxed]
-    pub async fn fetch_verified(&self, block: Block, within: Range<u32>) -> Result<Bytes, BlockFailure> {
-        self.fetch_in_time(block, &within, Verifier::Both).await
-    }
-
-    async fn fetch_in_time(&self, block: Block, within: &Range<u32>, by: Verifier) -> Result<Bytes, BlockFailure> {
-        self.note_operation();
-        let limit = Duration::from_millis(self.limits.block_deadline_ms);
-        let fetched = self
-            .env
-            .timeout(limit, self.fetch_following_view(block, within, by))
-            .await;
-        fetched.unwrap_or(Err(BlockError::Unreached.into()))
-    }
-
-    /// Whether some replica has a block. It is missing only if all of them have replied.
-    #[boxed]
-    pub async fn has_block(&self, block: Block) -> Result<bool, BlockError> {
-        let (limit, start) = (
-            Duration::from_millis(self.limits.block_deadline_ms),
-            0..block.length.min(1),
-        );
-        match self
-            .env
-            .timeout(limit, self.fetch_following_view(block, &start, Verifier::Replica))
-            .await
-        {
-            Ok(Err(failure)) if failure.error == BlockError::Missing => Ok(false),
-            Ok(fetched) => fetched.map(|_| true).map_err(|failure| failure.error),
-            Err(_) => Err(BlockError::Unreached),
-        }
-    }
-
-    /// Retries under a newer view, because a replica may have dropped the block together with its partition.
-    async fn fetch_following_view(
-        &self,
-        block: Block,
-        within: &Range<u32>,
-        by: Verifier,
-    ) -> Result<Bytes, BlockFailure> {
-        let mut place = self.place(&Placement::Block(block.name));
-        loop {
-            match (self.hedge(&place, block, within, by).await, self.moved(&place)) {
-                (Err(failure), Some(moved)) if matches!(failure.error, BlockError::Missing | BlockError::Unreached) => {
-                    place = moved
-                }
-                (fetched, _) => return fetched,
-            }
-        }
-    }
-
-    /// How long to wait for the nearest replica before hedging. The delay grows with latency, so that not every block
-    /// is fetched twice. It is also longer for this node, which is slow only when overloaded, and would get more work
-    /// from a hedge.
-    fn hedge_after(&self, nodes: &[NodeId]) -> Duration {
-        const LOCAL_HEDGE_FACTOR: u32 = 8;
-        let hedge = Duration::from_millis(self.limits.hedge_ms);
-        match nodes.first() {
-            Some(nearest) if *nearest == self.me() => hedge * LOCAL_HEDGE_FACTOR,
-            Some(nearest) => hedge.max(self.round_trip_to(*nearest).unwrap_or_default() * 3),
-            None => hedge,
-        }
-    }
-
-    /// The replicas of a block, synced ones first. Querying a replica that is still syncing would delay the reader.
-    fn synced_first(&self, place: &Place) -> Vec<NodeId> {
-        let mut nodes = self.nearest_first(place.sets.members());
-        let known = self.layouts().now();
-        let oldest = known.peer.knowledge.layout(place.view.lo);
-        let is_synced = |node: NodeId| {
-            let held = oldest.is_some_and(|oldest| oldest.holds(node, place.partition));
-            held && known.synced(place.partition, node) >= place.view.lo
-        };
-        nodes.sort_by_key(|node| !is_synced(*node));
-        nodes
-    }
-
-    async fn hedge(
-        &self,
-        place: &Place,
-        block: Block,
-        within: &Range<u32>,
-        by: Verifier,
-    ) -> Result<Bytes, BlockFailure> {
-        let nodes = self.synced_first(place);
-        let hedge_after = self.hedge_after(&nodes);
-        let mut waiting = nodes.into_iter();
-        let mut calls = FuturesUnordered::new();
-        // A replica that fails may still have the block, so its reply changes this to `Unreached`.
-        let mut failure = BlockFailure::from(BlockError::Missing);
-        loop {
-            let next = waiting.next();
-            if let Some(node) = next {
-                let call = match by == Verifier::Replica && self.calls.supports_fetch_within(node) {
-                    true => Call::FetchWithin {
-                        block: block.name,
-                        from: within.start,
-                        to: within.end,
-                    },
-                    false => Call::FetchBlock(block.name),
-                };
-                let envelope = place.envelope(call);
-                calls.push(self.call(node, Lane::Bulk, envelope, Payload::Nothing));
-            }
-            let hedge = match next {
-                Some(_) => self.env.clock.sleep(hedge_after),
-                None => Box::pin(std::future::pending()),
-            };
-            tokio::select! {
-                biased;
-                received = calls.next() => match received {
-                    Some((CallReply::Block, data)) if by == Verifier::Both => {
-                        let named = Box::pin(self.hash_block(data, Urgency::Now)).await?;
-                        if named.name() == block.name && named.data().len() == block.length as usize {
-                            return Ok(named.data().slice(within.start as usize..within.end as usize));
-                        }
-                    }
-                    Some((CallReply::Block, data)) if data.len() == within.len() => return Ok(data),
-                    // An older node sends the whole block.
-                    Some((CallReply::Block, data)) if data.len() == block.length as usize => {
-                        return Ok(data.slice(within.start as usize..within.end as usize));
-                    }
-                    Some((CallReply::NoBlock | CallReply::Block, _)) => {}
-                    Some((_, body)) => {
-                        failure.error = BlockError::Unreached;
-                        failure.cause = failure.cause.or(StorageFault::decode(&body));
-                    }
-                    None => return Err(failure),
-                },
-                () = hedge => {}
-            }
-        }
     }
 }
 

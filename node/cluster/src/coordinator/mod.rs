@@ -4,9 +4,11 @@
 //! until it is done. It supplies what a pure state machine cannot: deadlines, backoff, fresh stamps and the choice of
 //! the nearest replica. A quorum counts only replies that were given under one view.
 
+mod background;
 pub mod blocks;
 mod compat;
 mod date;
+pub(crate) mod fetching;
 pub mod items;
 pub(crate) mod quorum;
 pub(crate) mod ranges;
@@ -43,6 +45,7 @@ use crate::layouts::Layouts;
 use crate::layouts::recovery::RecoveryState;
 use crate::peers::trust::EventTime;
 use crate::replica::{Payload, Replica, ReplyWithBody};
+use fetching::Scheduler;
 use items::Dots;
 use items::listeners::Listeners;
 use quorum::calls::Calls;
@@ -76,6 +79,8 @@ pub struct Coordinator {
     pub download_memory: Arc<Semaphore>,
     /// Memory for messages to replicas that were not needed for the quorum, in KiB.
     linger_memory: Arc<Semaphore>,
+    /// Assigns fetches to their sources.
+    pub(crate) scheduler: Scheduler,
     pub replica: Arc<Replica>,
     pub calls: Calls,
     pub shard_maps: ShardMaps,
@@ -105,6 +110,7 @@ impl Coordinator {
         Coordinator {
             shard_maps: ShardMaps::new(recovery.clone()),
             recovery,
+            scheduler: Scheduler::new(env.clone(), limits.block_bytes),
             dots: Dots::default(),
             listeners: Listeners::new(calls.clone(), limits.request_deadline_ms),
             env,

@@ -1,5 +1,6 @@
 //! Sends the requests that plan and drive a move to the replicas of a shard.
 
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::stream::{self, FuturesUnordered};
@@ -164,7 +165,6 @@ impl<'a> ShardClient<'a> {
     #[boxed]
     async fn send(&self, shard: ShardId, header: Option<Header>, request: Request) -> Result<Responses, ClusterError> {
         let coordinator = self.coordinator;
-        let timeout = Duration::from_millis(coordinator.limits.block_deadline_ms);
         loop {
             let mut place = coordinator.place_shard(shard, Spread::Majorities);
             if !coordinator.recovery.now().trusts_cache::<NodeRules>(self.forced) {
@@ -173,8 +173,7 @@ impl<'a> ShardClient<'a> {
             if let Some(header) = &header {
                 place = place.with_header(header.clone());
             }
-            let by_node = coordinator.env.timeout(timeout, self.send_at(&place, &request)).await;
-            match by_node.unwrap_or(Err(ClusterError::Unreached)) {
+            match self.send_at(&place, &request).await {
                 Ok(by_node) => {
                     let sets = place.sets;
                     return Ok(Responses { sets, by_node });
@@ -187,10 +186,17 @@ impl<'a> ShardClient<'a> {
 
     async fn send_at(self, place: &Place, request: &Request) -> Result<Replies<Response>, ClusterError> {
         let (coordinator, members) = (self.coordinator, place.sets.members());
+        let limit = Duration::from_millis(coordinator.limits.block_deadline_ms);
+        let ended = &Mutex::new(Vec::new());
         let mut calls = FuturesUnordered::new();
         for &node in &members {
             let pending = coordinator.call_member(place, node, Lane::Bulk, Call::Move(request.clone()));
-            calls.push(async move { (node, pending.await.0) });
+            let pending = coordinator.calls.transfer(node, Lane::Bulk, limit, pending);
+            calls.push(async move {
+                let reply = pending.await.map_or(CallReply::Failed, |(reply, _)| reply);
+                ended.lock().unwrap_or_else(PoisonError::into_inner).push(node);
+                (node, reply)
+            });
         }
         let (mut responses, mut failure) = (Replies::new(), ClusterError::Unreached);
         while !is_quorum(&place.sets, |node| responses.contains_key(&node)) {
@@ -206,7 +212,12 @@ impl<'a> ShardClient<'a> {
         // Waits briefly for the other replicas too, because repairs would otherwise have to copy most rows to them.
         let contact = &coordinator.replica.repairs().contact;
         let absent = contact.away(|node| members.contains(&node) && !responses.contains_key(&node));
-        let mut timeout = coordinator.straggler_timer(place);
+        let is_copying = |node: NodeId| {
+            let ended = ended.lock().unwrap_or_else(PoisonError::into_inner);
+            matches!(request, Request::Copy(_)) && !ended.contains(&node)
+        };
+        let timer = coordinator.straggler_timer(place);
+        let mut timeout = (coordinator.calls).extend_while_transferring(timer, members.clone(), is_copying);
         while calls.len() > absent.len() {
             tokio::select! {
                 biased;

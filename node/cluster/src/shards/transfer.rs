@@ -4,7 +4,6 @@
 //! been copied before is cheap.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use trellis_env::boxed;
@@ -25,6 +24,7 @@ use trellis_spec::usage::Usage;
 use super::client::{Responses, ShardClient};
 use crate::common::amount::Amount;
 use crate::coordinator::Contention;
+use crate::coordinator::fetching::SizedReply;
 use crate::coordinator::routing::place::Spread;
 use crate::coordinator::rows::operations::ClusterError;
 use crate::replica::cells::counters::UsageCounters;
@@ -79,7 +79,7 @@ impl ShardClient<'_> {
             let (mut from, to) = row_range(table, moving.source, &moving.keys);
             loop {
                 let (mut page, pages) = self.pull(moving.source, from, to.clone()).await?;
-                let holders = self.coordinator.nearest_first(pages.into_keys().collect());
+                let holders: Vec<NodeId> = pages.into_keys().collect();
                 let mut amount = Amount::default();
                 for (key, held) in &page.copies {
                     tally = tally.plus(UsageCounters::of(key, Some(held)));
@@ -138,7 +138,7 @@ impl ShardClient<'_> {
             let (mut from, to) = row_range(table, moving.source, &moving.keys);
             loop {
                 let (page, pages) = self.pull(moving.source, from, to.clone()).await?;
-                let holders = self.coordinator.nearest_first(pages.keys().copied().collect());
+                let holders: Vec<NodeId> = pages.keys().copied().collect();
                 let mut rows = page.copies;
                 rows.extend(page.unsettled.iter().filter_map(|(key, _)| newest_value(&pages, key)));
                 rows.retain(|(_, held)| held.ballot > merge.cutoff);
@@ -167,6 +167,7 @@ impl ShardClient<'_> {
         let mut pages = BTreeMap::new();
         for (node, response) in by_node {
             if let Response::Pulled(page) = response {
+                self.coordinator.pace_background(node, encode(&page).len() as u64).await;
                 pages.insert(node, page);
             }
         }
@@ -207,20 +208,26 @@ impl ShardClient<'_> {
         holders: &[NodeId],
     ) -> Result<Vec<Unsettled>, ClusterError> {
         let mut complete = Vec::with_capacity(missing.len());
-        for &node in holders {
-            if missing.is_empty() {
-                break;
-            }
-            let mut fetched = self.fetch(moving, node, &missing).await.into_iter();
+        let keys: Vec<RowKey> = missing.iter().map(|(key, _)| key.clone()).collect();
+        let bytes = missing.iter().map(|(_, head)| body_bytes(head)).sum();
+        let sources = self.coordinator.rank_sources(holders.to_vec(), |_| true);
+        let mut fetch = (self.coordinator)
+            .fetch_in_background(sources, bytes, |node| Box::pin(self.fetch(moving, node, &keys)))
+            .await;
+        while !missing.is_empty()
+            && let Some((_, rows)) = fetch.next_reply().await
+        {
+            let mut fetched: BTreeMap<&RowKey, Option<Accepted<Row>>> = keys.iter().zip(rows).collect();
             for (key, head) in std::mem::take(&mut missing) {
                 // The row may have been replaced since it was pulled.
                 let is_same = |found: &Accepted<Row>| (found.ballot, found.op) == (head.ballot, head.op);
-                match fetched.next().flatten().filter(is_same) {
+                match fetched.remove(&key).flatten().filter(is_same) {
                     Some(found) => complete.push((key, found)),
                     None => missing.push((key, head)),
                 }
             }
         }
+        drop(fetch);
         if !complete.is_empty() {
             let offered = self.offer(moving, complete).await?.into_iter();
             missing.extend(offered.filter(|offered| !offered.is_copied).map(|offered| offered.row));
@@ -229,22 +236,26 @@ impl ShardClient<'_> {
         Ok(missing.into_iter().map(to_settle).collect())
     }
 
-    /// One source replica's values for the first of these rows; none if it does not respond.
-    async fn fetch(self, moving: &Move, node: NodeId, rows: &[SourceRow]) -> Vec<Option<Accepted<Row>>> {
-        let coordinator = self.coordinator;
-        let request = Request::Fetch(rows.iter().map(|(key, _)| key.clone()).collect());
-        let place = coordinator.place_shard(moving.source, Spread::Majorities);
-        let call = coordinator.call_member(&place, node, Lane::Bulk, Call::Move(request));
-        let timeout = Duration::from_millis(coordinator.limits.block_deadline_ms);
-        match coordinator.env.timeout(timeout, call).await {
-            Ok((CallReply::Move(Response::Rows(rows)), _)) => rows,
-            Ok(_) | Err(_) => Vec::new(),
-        }
+    /// One source replica's values for the first of these keys; none if it rejects the request.
+    async fn fetch(self, moving: &Move, node: NodeId, keys: &[RowKey]) -> SizedReply<Vec<Option<Accepted<Row>>>> {
+        let place = self.coordinator.place_shard(moving.source, Spread::Majorities);
+        let request = Call::Move(Request::Fetch(keys.to_vec()));
+        let call = self.coordinator.call_member(&place, node, Lane::Bulk, request);
+        let (CallReply::Move(Response::Rows(rows)), _) = call.await else {
+            return (Vec::new(), 0);
+        };
+        let bytes = rows.iter().flatten().map(body_bytes).sum();
+        (rows, bytes)
     }
 
     async fn offer(self, moving: &Move, rows: Vec<SourceRow>) -> Result<Vec<Offered>, ClusterError> {
         let mut copies = rows.clone();
         copies.iter_mut().for_each(|(key, _)| relocate(key, moving.destination));
+        let destination = self.coordinator.place_shard(moving.destination, Spread::Majorities);
+        let bytes = encode(&copies).len() as u64;
+        for node in destination.sets.members() {
+            self.coordinator.pace_background(node, bytes).await;
+        }
         let Responses { sets, by_node } = self.send_fenced(moving.destination, Request::Copy(copies)).await?;
         let result = |node: NodeId, index: usize| {
             let Some(Response::Copied(results)) = by_node.get(&node) else {
@@ -277,6 +288,10 @@ fn newest_value(pages: &Pages, key: &RowKey) -> Option<SourceRow> {
     let cells = pages.values().flat_map(|page| &page.rows).filter(|(row, _)| row == key);
     let values = cells.filter_map(|(_, cell)| cell.accepted.as_ref());
     Some((key.clone(), values.max_by_key(|held| held.ballot)?.clone()))
+}
+
+fn body_bytes(held: &Accepted<Row>) -> u64 {
+    held.content.live().map_or(0, Row::inline_bytes)
 }
 
 fn to_settle((key, held): SourceRow) -> Unsettled {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use tokio::task::yield_now;
-use trellis_cluster::{Coordinator, Target};
+use trellis_cluster::{Coordinator, Download, Target, Verifier};
 use trellis_env::Boxed;
 use trellis_s3api::encryption::{BodyKey, Stream};
 use trellis_s3api::error::StoreError;
@@ -124,8 +124,11 @@ fn read_segments(
     };
     let fetched = segments
         .map({
-            let coordinator = coordinator.clone();
-            move |segment| fetch(coordinator.clone(), reads, segment)
+            let (coordinator, download, mut position) = (coordinator.clone(), Download::default(), 0);
+            move |segment| {
+                position += 1;
+                fetch(coordinator.clone(), reads, segment, (download.clone(), position))
+            }
         })
         .buffered(ahead);
     let mut emitted_bytes = 0;
@@ -142,16 +145,21 @@ async fn fetch(
     coordinator: Arc<Coordinator>,
     reads: PageReads,
     segment: Result<Segment, StoreError>,
+    turn: (Download, u64),
 ) -> Result<FetchedSegment, StoreError> {
     let Segment { data, position } = segment?;
     let source = match data {
         SegmentData::Inline(bytes) => Source::Memory(bytes),
         SegmentData::BlockRange(block, within) if reads == PageReads::Verified => {
-            Source::Memory(coordinator.fetch_verified(block, within).await.map_err(block_failed)?)
+            let fetched = coordinator.prefetch(turn, block, within, Verifier::Both);
+            Source::Memory(fetched.await.map_err(block_failed)?)
         }
         SegmentData::BlockRange(block, within) => match coordinator.cached_block(block, &within) {
             Some(cached) => Source::PageCache(cached, block, within),
-            None => Source::Memory(fetch_from_replica(&coordinator, block, within).await?),
+            None => {
+                let fetched = coordinator.prefetch(turn, block, within, Verifier::Replica);
+                Source::Memory(fetched.await.map_err(block_failed)?)
+            }
         },
     };
     Ok(FetchedSegment { source, position })

@@ -14,6 +14,7 @@ use trellis_spec::layout::{Partition, Refusal, View};
 use trellis_spec::peer::{CallReply, Envelope};
 use trellis_spec::quorum::NodeId;
 
+use super::transfer::DeferredBytes;
 use crate::common::limits::Limits;
 use crate::layouts::Layouts;
 use crate::peers::trust::PeerTrust;
@@ -29,6 +30,7 @@ pub struct Calls {
     pub(super) network: Arc<dyn Network>,
     /// The known nodes, whether or not they are in a layout.
     known_nodes: Arc<RwLock<BTreeMap<NodeId, PeerId>>>,
+    pub(super) deferred: Arc<DeferredBytes>,
     resend_delay: Duration,
     deadline: Duration,
 }
@@ -41,6 +43,7 @@ impl Calls {
             replica,
             network,
             known_nodes: Arc::default(),
+            deferred: Arc::default(),
             resend_delay: Duration::from_millis(limits.resend_pause_ms),
             deadline: Duration::from_millis(limits.request_deadline_ms),
         }
@@ -89,12 +92,16 @@ impl Calls {
                 let received = calls.send(node, lane, &message).await;
                 match &received.0 {
                     CallReply::Refused(Refusal::NeedLayout(version)) => {
+                        calls.deferred.add(node, lane, message.size_bytes());
                         let peer_newest = calls.exchange(node).await;
                         if peer_newest.is_none_or(|newest| newest < *version) {
                             calls.env.clock.sleep(calls.resend_delay).await;
                         }
                     }
-                    CallReply::Refused(Refusal::Entering) => calls.env.clock.sleep(calls.resend_delay).await,
+                    CallReply::Refused(Refusal::Entering) => {
+                        calls.deferred.add(node, lane, message.size_bytes());
+                        calls.env.clock.sleep(calls.resend_delay).await;
+                    }
                     CallReply::Refused(Refusal::Stale(view) | Refusal::NotOwner(view)) => {
                         calls.catch_up(node, partition, *view).await;
                         return received;

@@ -9,3 +9,4 @@ pub mod recorded;
 pub(crate) mod replies;
 pub(crate) mod retry;
 pub(crate) mod throttle;
+pub(crate) mod transfer;

@@ -19,7 +19,7 @@ pub(crate) type Replies<T> = BTreeMap<NodeId, T>;
 
 impl Coordinator {
     /// Collects replies until `is_enough` holds, all nodes have replied, or `timeout` has passed. A reply for which
-    /// `read` returns `None` is ignored.
+    /// `read` returns `None` is ignored. On the bulk lane, a node that is still transferring data gets more time.
     pub async fn poll<T>(
         &self,
         place: &Place,
@@ -31,24 +31,24 @@ impl Coordinator {
     ) -> Replies<T> {
         let send = |(node, call)| {
             let called = self.call_member(place, node, lane, call);
-            async move { (node, called.await.0) }
+            let called = match lane {
+                Lane::Bulk => self.calls.transfer(place.node_of(node), lane, timeout, called),
+                Lane::Control => Box::pin(async move { self.env.timeout(timeout, called).await.ok() }),
+            };
+            async move { (node, called.await.map(|(reply, _)| reply)) }
         };
         let mut calls: FuturesUnordered<_> = requests.map(send).collect();
         let mut replies = BTreeMap::new();
-        let listen = async {
-            loop {
-                match self.env.timeout(RECHECK_INTERVAL, calls.next()).await {
-                    Ok(Some((node, reply))) => replies.extend(read(reply).map(|value| (node, value))),
-                    Ok(None) => break,
-                    Err(_) => {}
-                }
-                if is_enough(&replies) {
-                    break;
-                }
+        loop {
+            match self.env.timeout(RECHECK_INTERVAL, calls.next()).await {
+                Ok(Some((node, reply))) => replies.extend(reply.and_then(&read).map(|value| (node, value))),
+                Ok(None) => break,
+                Err(_) => {}
             }
-        };
-        // After a timeout, the replies so far are the result.
-        let _ = self.env.timeout(timeout, listen).await;
+            if is_enough(&replies) {
+                break;
+            }
+        }
         replies
     }
 }

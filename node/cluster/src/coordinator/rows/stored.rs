@@ -85,11 +85,12 @@ impl Coordinator {
         );
         let fetch = |member| {
             let (key, gate, request) = (row.key.clone(), None, Request::Read(Fetch::Full));
-            self.call_member(&place, member, Lane::Bulk, Call::Row { key, gate, request })
+            let called = self.call_member(&place, member, Lane::Bulk, Call::Row { key, gate, request });
+            self.calls.transfer(place.node_of(member), Lane::Bulk, limit, called)
         };
         let mut calls: FuturesUnordered<_> = place.sets.members().into_iter().map(fetch).collect();
-        while let Some((call_reply, _)) = self.env.timeout(limit, calls.next()).await.ok()? {
-            if let CallReply::Row { reply, .. } = call_reply
+        while let Some(received) = calls.next().await {
+            if let Some((CallReply::Row { reply, .. }, _)) = received
                 && let Reply::Row { accepted: Some(held) } = reply
                 && let Content::Value(mut row) = held.content
                 && let Some(body) = row.detach().filter(|body| BlockName::of(body) == digest)
@@ -102,7 +103,8 @@ impl Coordinator {
         None
     }
 
-    /// One replica's copy of a stored row, with its inline body. No quorum has confirmed it.
+    /// One replica's copy of a stored row, with its inline body. No quorum has confirmed it. `timeout`
+    /// limits the time without progress.
     #[boxed]
     pub(crate) async fn fetch_stored(
         &self,
@@ -112,8 +114,8 @@ impl Coordinator {
         timeout: Duration,
     ) -> Option<Accepted<Row>> {
         let send = |call| {
-            self.env
-                .timeout(timeout, self.call_member(place, node, Lane::Bulk, call))
+            let called = self.call_member(place, node, Lane::Bulk, call);
+            self.calls.transfer(node, Lane::Bulk, timeout, called)
         };
         // Nodes of earlier versions know only this request, but a fence rejects it.
         if self.local_fence(place.partition, stored).is_none() {
@@ -122,7 +124,7 @@ impl Coordinator {
                 gate: None,
                 request: Request::Read(Fetch::Full),
             };
-            let (call_reply, _) = send(read).await.ok()?;
+            let (call_reply, _) = send(read).await?;
             if let CallReply::Row { reply, .. } = call_reply {
                 let Reply::Row { accepted } = reply else { return None };
                 return accepted;
@@ -131,7 +133,7 @@ impl Coordinator {
             }
         }
         let fetch = Call::Move(shard::Request::Fetch(vec![stored.clone()]));
-        let (CallReply::Move(shard::Response::Rows(mut rows)), _) = send(fetch).await.ok()? else {
+        let (CallReply::Move(shard::Response::Rows(mut rows)), _) = send(fetch).await? else {
             return None;
         };
         rows.pop()?

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use trellis_link::Lane;
@@ -21,11 +20,20 @@ use crate::gc::blocks::is_dead;
 use crate::health::missing_blocks::is_live_reference;
 use crate::inventory::lost::LostBlocks;
 use crate::replica::Payload;
+use crate::wire::encode;
 
 /// The number of references in one page.
 const PAGE_REFERENCES: u32 = 500;
 /// The number of blocks that each partition's sync fetches concurrently.
 const CONCURRENT_BLOCKS: usize = 4;
+
+/// The references that the sources have reported.
+#[derive(Default)]
+struct Listing {
+    by_block: BTreeMap<BlockName, BTreeMap<VersionId, PendingReference>>,
+    /// The sources that have reported all their references.
+    reporters: Vec<NodeId>,
+}
 
 /// A reference that a source has reported, and the sources that have its data.
 struct PendingReference {
@@ -36,13 +44,13 @@ struct PendingReference {
 impl<S: Scope> PartitionSync<'_, S> {
     /// Pulls the references, and fetches the missing blocks.
     pub(super) async fn blocks(&self) -> Result<S::Outcome, Interrupted> {
-        let (mut pulling, pending) = self.pull_references().await?;
+        let (mut pulling, Listing { by_block, reporters }) = self.pull_references().await?;
         let (mut missing, mut lost, mut first) = (BTreeSet::new(), LostBlocks::default(), None);
-        let mut fetches = futures_util::stream::iter(pending.into_values())
-            .map(|pending| self.adopt(pending))
+        let mut fetches = futures_util::stream::iter(by_block.into_values())
+            .map(|references| self.adopt_all(references, &reporters))
             .buffer_unordered(CONCURRENT_BLOCKS);
         while let Some(adopted) = fetches.next().await {
-            if let Some(unavailable) = adopted? {
+            for unavailable in adopted? {
                 missing.insert(unavailable.reference.block);
                 if unavailable.unreachable.is_empty() && unavailable.failing.is_empty() {
                     lost.add(&unavailable.reference);
@@ -64,12 +72,10 @@ impl<S: Scope> PartitionSync<'_, S> {
     }
 
     /// The references of a majority of every older active set, all under one view.
-    async fn pull_references(
-        &self,
-    ) -> Result<(RecordedPulling<'_>, BTreeMap<(BlockName, VersionId), PendingReference>), Interrupted> {
+    async fn pull_references(&self) -> Result<(RecordedPulling<'_>, Listing), Interrupted> {
         let recorder = self.coordinator.replica.recorder();
         let mut pulling = recorded::pulling(recorder, &self.place, self.sources.pulled_sets());
-        let mut pending: BTreeMap<(BlockName, VersionId), PendingReference> = BTreeMap::new();
+        let mut listing = Listing::default();
         let pulls = self.sources.pulled().into_iter();
         let mut pulls: FuturesUnordered<_> = pulls.map(|node| self.pull_all_of(node)).collect();
         while !pulling.is_complete() {
@@ -79,19 +85,19 @@ impl<S: Scope> PartitionSync<'_, S> {
                 continue;
             };
             for PulledReference { reference, data } in &pulled {
-                let known = pending
-                    .entry((reference.block, reference.version))
-                    .or_insert_with(|| PendingReference {
-                        reference: reference.clone(),
-                        holders: Vec::new(),
-                    });
+                let of_block = listing.by_block.entry(reference.block).or_default();
+                let known = of_block.entry(reference.version).or_insert_with(|| PendingReference {
+                    reference: reference.clone(),
+                    holders: Vec::new(),
+                });
                 if *data == Data::Verified {
                     known.holders.push(node);
                 }
             }
+            listing.reporters.push(node);
             pulling.on((node, pulled));
         }
-        Ok((pulling, pending))
+        Ok((pulling, listing))
     }
 
     /// Pulls all references of one source; `None` if it does not reply.
@@ -104,7 +110,10 @@ impl<S: Scope> PartitionSync<'_, S> {
                 limit: PAGE_REFERENCES,
             };
             match self.request(node, call).await {
-                Some((CallReply::References { found, next }, _)) => {
+                Some(CallReply::References { found, next }) => {
+                    self.coordinator
+                        .pace_background(node, encode(&found).len() as u64)
+                        .await;
                     all.extend(found);
                     match next.filter(|next| after.as_ref().is_none_or(|after| after < next)) {
                         Some(next) => after = Some(next),
@@ -116,8 +125,26 @@ impl<S: Scope> PartitionSync<'_, S> {
         }
     }
 
+    /// Adopts the references of one block in turn, so that only the first fetches its data.
+    async fn adopt_all(
+        &self,
+        references: BTreeMap<VersionId, PendingReference>,
+        reporters: &[NodeId],
+    ) -> Result<Vec<UnavailableBlock>, Interrupted> {
+        let mut unavailable = Vec::new();
+        for pending in references.into_values() {
+            unavailable.extend(self.adopt(pending, reporters).await?);
+            self.check_view()?;
+        }
+        Ok(unavailable)
+    }
+
     /// Stores a reference, and fetches its data if necessary. Returns the block if it is needed and unavailable.
-    async fn adopt(&self, pending: PendingReference) -> Result<Option<UnavailableBlock>, Interrupted> {
+    async fn adopt(
+        &self,
+        pending: PendingReference,
+        reporters: &[NodeId],
+    ) -> Result<Option<UnavailableBlock>, Interrupted> {
         let PendingReference { reference, holders } = pending;
         let (block_store, partition, name) = (self.block_store(), self.place.partition, reference.block);
         // The reference is checked first, because referenced data cannot be deleted before the second check.
@@ -135,7 +162,8 @@ impl<S: Scope> PartitionSync<'_, S> {
         if !block_store.may_fetch() {
             return Err(Interrupted::Full);
         }
-        // A holder's copy may be corrupt, so the other sources are tried next, except those known to be unreachable.
+        // The hash makes any source safe, so those outside the first majority are used too, unless they are known to be
+        // unreachable. Sources that reported no data come last, in case the holders' copies are corrupt.
         let mut others = self.sources.pulled();
         others.retain(|node| *node != self.coordinator.me() && !holders.contains(node));
         let mut unreachable = self
@@ -145,30 +173,28 @@ impl<S: Scope> PartitionSync<'_, S> {
             .contact
             .away(|node| others.contains(&node));
         others.retain(|node| !unreachable.contains(node));
-        let (nearest, others) = (
-            self.coordinator.nearest_first(holders),
-            self.coordinator.nearest_first(others),
-        );
-        let (has_holders, mut failing) = (!nearest.is_empty(), Vec::new());
-        for holder in nearest.into_iter().chain(others) {
-            let data = match self.request(holder, Call::FetchBlock(name)).await {
-                Some((CallReply::Block, data)) => data,
-                Some((CallReply::NoBlock, _)) => continue,
-                Some(_) => {
-                    failing.push(holder);
-                    continue;
-                }
-                None => {
-                    unreachable.push(holder);
-                    continue;
-                }
-            };
+        let (coordinator, has_holders, mut failing) = (self.coordinator, !holders.is_empty(), Vec::new());
+        let is_likely = |node| holders.contains(&node) || !reporters.contains(&node);
+        let sources = coordinator.rank_sources([holders.as_slice(), &others].concat(), is_likely);
+        let expected_bytes = coordinator.scheduler.expected_block_bytes();
+        let mut fetch = coordinator
+            .fetch_in_background(sources, expected_bytes, |node| {
+                coordinator.request_data(&self.place, node, Call::FetchBlock(name))
+            })
+            .await;
+        while let Some((holder, (reply, data))) = fetch.next_reply().await {
+            if reply != CallReply::Block {
+                failing.extend((reply != CallReply::NoBlock).then_some(holder));
+                continue;
+            }
             let bytes = data.len();
             let kept = block_store
                 .keep(partition, reference.clone(), Some(Block::received(name, data)))
                 .await;
             match kept {
                 Ok(CallReply::Stored) => {
+                    drop(fetch);
+                    coordinator.scheduler.record_block_bytes(bytes as u64);
                     self.copied(Amount::block(bytes as u64)).await;
                     return Ok(None);
                 }
@@ -181,6 +207,8 @@ impl<S: Scope> PartitionSync<'_, S> {
                 Err(error) => tracing::warn!(%error, ?holder, "cannot store a block fetched from a peer"),
             }
         }
+        unreachable.extend(fetch.silent_sources());
+        drop(fetch);
         // The holders may have deleted the data since they reported their references.
         if is_dead(self.coordinator, &reference).await {
             return Ok(None);
@@ -214,10 +242,11 @@ impl<S: Scope> PartitionSync<'_, S> {
         S::PURPOSE == Purpose::Repair && is_dead(self.coordinator, reference).await
     }
 
-    async fn request(&self, node: NodeId, call: Call) -> Option<(CallReply, Bytes)> {
+    async fn request(&self, node: NodeId, call: Call) -> Option<CallReply> {
         let envelope = self.place.envelope(call);
         let called = self.coordinator.call(node, Lane::Bulk, envelope, Payload::Nothing);
-        self.coordinator.env.timeout(self.step_timeout(), called).await.ok()
+        let called = (self.coordinator.calls).transfer(node, Lane::Bulk, self.step_timeout(), called);
+        Some(called.await?.0)
     }
 
     fn block_store(&self) -> BlockStore {

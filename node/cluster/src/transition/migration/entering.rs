@@ -26,7 +26,8 @@ const FIRST_PAGE_ROWS: u32 = 4;
 const PAGE_GROWTH: u32 = 8;
 
 impl<S: Scope> PartitionSync<'_, S> {
-    /// Runs [`Sync::entering`] until the partition is open, unless it already is. `timeout` applies to each page.
+    /// Runs [`Sync::entering`] until the partition is open, unless it already is. `timeout` limits the time
+    /// without progress.
     pub(super) async fn open(&self, timeout: Duration) -> Result<(), Interrupted> {
         let (replica, at) = (&self.coordinator.replica, self.place.sync_context());
         if replica.rows().has_opened(at)? {
@@ -39,7 +40,7 @@ impl<S: Scope> PartitionSync<'_, S> {
         loop {
             step = match step {
                 SyncStep::Pull { round, from } => {
-                    calls = self.pull_from_all(round, Extent::Everything, from.as_ref(), limit);
+                    (calls, _) = self.pull_from_all(round, Extent::Everything, from.as_ref(), limit, timeout);
                     limit = limit.saturating_mul(PAGE_GROWTH).min(self.page_limit());
                     SyncStep::Wait
                 }

@@ -13,6 +13,7 @@ use trellis_spec::quorum::{NodeId, ReplicaSets, Verdict, Vote};
 use super::{Interrupted, PartitionSync, Scope};
 use crate::replica::Payload;
 use crate::replica::items::message::{ItemCall, ItemReply, SourceState};
+use crate::wire::encode;
 
 impl<S: Scope> PartitionSync<'_, S> {
     /// Imports the items of a quorum of the sources. They are read one after another, so each item is transferred once.
@@ -70,17 +71,19 @@ impl<S: Scope> PartitionSync<'_, S> {
         let mut others = sets.members();
         others.retain(|node| *node != me && !absent.contains(node));
         let (mut pending, mut states) = (self.source_states(others), BTreeMap::new());
+        let straggler_timeout = Duration::from_millis(coordinator.limits.patience_ms);
         loop {
             let vote = |node| match node == me || states.contains_key(&node) {
                 true => Vote::Yes,
                 false => Vote::Open,
             };
             let has_quorum = sets.verdict(vote) == Verdict::Reached;
-            let wait = match has_quorum {
-                true => Duration::from_millis(coordinator.limits.patience_ms),
-                false => self.step_timeout(),
+            // Each request has its own timeout.
+            let next = match has_quorum {
+                true => coordinator.env.timeout(straggler_timeout, pending.next()).await,
+                false => Ok(pending.next().await),
             };
-            match coordinator.env.timeout(wait, pending.next()).await {
+            match next {
                 Ok(Some((node, state))) => states.extend(state.map(|state| (node, state))),
                 Ok(None) | Err(_) if has_quorum => return Ok(states),
                 Ok(None) | Err(_) => return Err(Interrupted::Unreached),
@@ -129,9 +132,11 @@ impl<S: Scope> PartitionSync<'_, S> {
                     let Some(ItemReply::Pulled(pulled)) = reply else {
                         return Err(Interrupted::Unreached);
                     };
+                    let bytes = encode(&pulled).len() as u64;
                     replica.cells().ready().await?;
                     let (step, amount) = replica.items().import_page(at, (id, node), &snapshot, pulled)?;
                     self.copied(amount).await;
+                    self.coordinator.pace_background(node, bytes).await;
                     step
                 }
             };
@@ -139,7 +144,8 @@ impl<S: Scope> PartitionSync<'_, S> {
     }
 
     async fn request_items(&self, node: NodeId, call: ItemCall) -> Option<ItemReply> {
-        let call = self.coordinator.calls.call_items(node, &self.place, &call, None);
-        self.coordinator.env.timeout(self.step_timeout(), call).await.ok()?.1
+        let calls = &self.coordinator.calls;
+        let called = calls.call_items(node, &self.place, &call, None);
+        calls.transfer(node, Lane::Bulk, self.step_timeout(), called).await?.1
     }
 }

@@ -410,6 +410,7 @@ impl<'a, S: Scope> PartitionSync<'a, S> {
         }
     }
 
+    /// How long a call may go without progress.
     fn step_timeout(&self) -> Duration {
         Duration::from_millis(self.coordinator.limits.block_deadline_ms)
     }

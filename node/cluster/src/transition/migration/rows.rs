@@ -2,6 +2,7 @@
 //!
 //! Sources send only metadata. An inline body is fetched separately, and only if this node is missing the row.
 
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -20,13 +21,17 @@ use super::sharded::Shards;
 use super::{Interrupted, PartitionSync, Scope};
 use crate::common::amount::Amount;
 use crate::coordinator::Contention;
+use crate::coordinator::fetching::SizedReply;
 use crate::coordinator::quorum::recorded::{self, RecordedSync};
 use crate::coordinator::quorum::retry::Tries;
 use crate::replica::Payload;
 use crate::replica::rows::pull::CopyOutcome;
+use crate::wire::encode;
 
 type Step = SyncStep<RowKey, Row>;
 type SourceReply = (u32, NodeId, CallReply);
+/// The sources whose pull has ended, and the size of each reply.
+pub(super) type PageSizes = Arc<Mutex<Vec<(NodeId, u64)>>>;
 type Calls = FuturesUnordered<Boxed<'static, SourceReply>>;
 
 /// The number of inline bodies that are fetched concurrently.
@@ -37,7 +42,7 @@ impl<S: Scope> PartitionSync<'_, S> {
     pub(super) async fn rows(&self) -> Result<S::Outcome, Interrupted> {
         let (recorder, extent) = (self.coordinator.replica.recorder(), self.scope.extent());
         let mut protocol = recorded::sync(recorder, Sync::new(self.sources.clone()), extent);
-        let mut calls = Calls::new();
+        let (mut calls, mut pages) = (Calls::new(), PageSizes::default());
         let mut tries = Tries::new(self.coordinator.env.clock.monotonic());
         let (mut stamp, mut settled) = (Stamp::ZERO, None);
         let mut shards = Shards::default();
@@ -45,10 +50,18 @@ impl<S: Scope> PartitionSync<'_, S> {
         loop {
             self.check_view()?;
             step = match step {
-                SyncStep::Done(synced) => return Ok(self.scope.outcome(synced.announcement())),
+                SyncStep::Done(synced) => {
+                    calls.clear();
+                    self.pace_pages(&pages).await;
+                    self.check_view()?;
+                    return Ok(self.scope.outcome(synced.announcement()));
+                }
                 SyncStep::Pull { round, from } => {
                     shards.start_page();
-                    calls = self.pull_from_all(round, extent, from.as_ref(), self.page_limit());
+                    calls.clear();
+                    self.pace_pages(&pages).await;
+                    (calls, pages) =
+                        self.pull_from_all(round, extent, from.as_ref(), self.page_limit(), self.step_timeout());
                     SyncStep::Wait
                 }
                 SyncStep::Ask(key, round_request) => {
@@ -91,7 +104,16 @@ impl<S: Scope> PartitionSync<'_, S> {
         }
     }
 
-    /// Passes replies to the protocol until it returns a step other than `Wait`, for at most `timeout`.
+    /// Charges the pages that have arrived to the limit on background traffic.
+    async fn pace_pages(&self, pages: &PageSizes) {
+        let pages = std::mem::take(&mut *pages.lock().unwrap_or_else(PoisonError::into_inner));
+        for (node, bytes) in pages {
+            self.coordinator.pace_background(node, bytes).await;
+        }
+    }
+
+    /// Passes replies to the protocol until it returns a step other than `Wait`. Fails once `timeout` has passed and
+    /// every call has ended.
     pub(super) async fn next_step(
         &self,
         protocol: &mut RecordedSync<'_>,
@@ -112,7 +134,7 @@ impl<S: Scope> PartitionSync<'_, S> {
                     straggler_timeout = self.coordinator.straggler_timer(&self.place);
                     protocol.on(SyncInput::Patience)
                 }
-                () = &mut deadline => return Err(Interrupted::Unreached),
+                () = &mut deadline, if calls.is_empty() => return Err(Interrupted::Unreached),
             };
             self.check_view()?;
             if step != SyncStep::Wait {
@@ -154,23 +176,44 @@ impl<S: Scope> PartitionSync<'_, S> {
         u32::try_from(self.coordinator.limits.scan_max_rows).unwrap_or(u32::MAX)
     }
 
-    pub(super) fn pull_from_all(&self, round: u32, extent: Extent, from: Option<&RowKey>, limit: u32) -> Calls {
-        let pull = |node: NodeId| {
-            let from = from.cloned();
-            let called = self.call(round, node, Lane::Bulk, Call::Pull { extent, from, limit });
-            if node != self.coordinator.me() || self.sources.is_only_source() {
-                return called;
+    /// Requests a page from every source, and returns the calls and the sizes of their replies so far.
+    /// `timeout` limits the time without progress.
+    pub(super) fn pull_from_all(
+        &self,
+        round: u32,
+        extent: Extent,
+        from: Option<&RowKey>,
+        limit: u32,
+        timeout: Duration,
+    ) -> (Calls, PageSizes) {
+        let (me, sources) = (self.coordinator.me(), self.sources.pulled());
+        let ended = PageSizes::default();
+        let pull = |&node: &NodeId| -> Boxed<'static, SourceReply> {
+            let (from, ended) = (from.cloned(), ended.clone());
+            let called = self.call(round, node, Lane::Bulk, Call::Pull { extent, from, limit }, timeout);
+            if node != me || self.sources.is_only_source() {
+                return Box::pin(async move {
+                    let reply = called.await;
+                    let bytes = encode(&reply.2).len() as u64;
+                    ended.lock().unwrap_or_else(PoisonError::into_inner).push((node, bytes));
+                    reply
+                });
             }
             // A missing row is copied directly if the other replicas agree on it. This node's own reply would force the
             // row to be settled, so it is delayed, and matters only if too few others reply.
-            let straggler_timeout = self.coordinator.straggler_timer(&self.place);
-            let last: Boxed<'static, SourceReply> = Box::pin(async move {
-                straggler_timeout.await;
+            let is_pending = move |other: NodeId| {
+                let ended = ended.lock().unwrap_or_else(PoisonError::into_inner);
+                ended.iter().all(|(node, _)| *node != other)
+            };
+            let timer = self.coordinator.straggler_timer(&self.place);
+            let delay = (self.coordinator.calls).extend_while_transferring(timer, sources.clone(), is_pending);
+            Box::pin(async move {
+                delay.await;
                 called.await
-            });
-            last
+            })
         };
-        self.sources.pulled().into_iter().map(pull).collect()
+        let calls = sources.iter().map(pull).collect();
+        (calls, ended)
     }
 
     fn settle_at_all(&self, key: &RowKey, round_request: &RoundRequest<Row>) -> Vec<Boxed<'static, SourceReply>> {
@@ -184,15 +227,16 @@ impl<S: Scope> PartitionSync<'_, S> {
                 gate: gate_of(key),
                 request: round_request.request.clone(),
             };
-            self.call(round_request.round, node, Lane::Control, call)
+            self.call(round_request.round, node, Lane::Control, call, self.step_timeout())
         };
         nodes.into_iter().map(settle).collect()
     }
 
-    fn call(&self, round: u32, node: NodeId, lane: Lane, call: Call) -> Boxed<'static, SourceReply> {
+    fn call(&self, round: u32, node: NodeId, lane: Lane, call: Call, timeout: Duration) -> Boxed<'static, SourceReply> {
         let envelope = self.place.envelope(call);
         let pending = self.coordinator.call(node, lane, envelope, Payload::Nothing);
-        Box::pin(async move { (round, node, pending.await.0) })
+        let pending = self.coordinator.calls.transfer(node, lane, timeout, pending);
+        Box::pin(async move { (round, node, pending.await.map_or(CallReply::Failed, |(reply, _)| reply)) })
     }
 
     /// Stores settled rows locally. Returns those that a promise rejects, which must be settled above that promise.
@@ -238,14 +282,16 @@ impl<S: Scope> PartitionSync<'_, S> {
 
     /// Fetches the same value with its inline body from any node that still has it.
     async fn fetch_body(&self, key: &RowKey, held: &Accepted<Row>) -> Option<Accepted<Row>> {
-        for node in self.coordinator.nearest_first(self.sources.pulled()) {
-            if node == self.coordinator.me() {
-                continue;
-            }
-            if let Some(found) = self
-                .coordinator
-                .fetch_stored(&self.place, node, key, self.step_timeout())
-                .await
+        let coordinator = self.coordinator;
+        let mut others = self.sources.pulled();
+        others.retain(|node| *node != coordinator.me());
+        let sources = coordinator.rank_sources(others, |_| true);
+        let bytes = held.content.live().map_or(0, Row::inline_bytes);
+        let mut fetch = coordinator
+            .fetch_in_background(sources, bytes, |node| Box::pin(self.request_body(node, key)))
+            .await;
+        while let Some((_, found)) = fetch.next_reply().await {
+            if let Some(found) = found
                 && found.ballot == held.ballot
                 && found.op == held.op
                 && found.content.is_whole()
@@ -254,6 +300,14 @@ impl<S: Scope> PartitionSync<'_, S> {
             }
         }
         None
+    }
+
+    async fn request_body(&self, node: NodeId, key: &RowKey) -> SizedReply<Option<Accepted<Row>>> {
+        let found = (self.coordinator).fetch_stored(&self.place, node, key, self.step_timeout());
+        let found = found.await;
+        let row = found.as_ref().and_then(|found| found.content.live());
+        let bytes = row.map_or(0, Row::inline_bytes);
+        (found, bytes)
     }
 
     /// Whether the bucket still exists whose gate prevents this row from being settled.

@@ -1,0 +1,211 @@
+//! Fetches blocks for clients.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::sync::oneshot;
+use trellis_env::{Boxed, boxed};
+use trellis_link::Lane;
+use trellis_spec::peer::{Call, CallReply};
+use trellis_spec::quorum::NodeId;
+use trellis_spec::row::{Block, Placement};
+use trellis_storage::{CachedBlock, StorageFault, Urgency};
+
+use super::scheduler::{Demand, Download, Scheduler};
+use super::{Fetch, SizedReply, Source};
+use crate::coordinator::Coordinator;
+use crate::coordinator::blocks::{BlockError, BlockFailure};
+use crate::coordinator::routing::place::Place;
+use crate::replica::{Payload, ReplyWithBody};
+
+/// Who verifies fetched data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Verifier {
+    /// The replica, against the checksums of the range.
+    Replica,
+    /// The replica and this node, against the hash of the whole block.
+    Both,
+}
+
+/// A range of a block that a client needs.
+struct BlockRead {
+    block: Block,
+    within: Range<u32>,
+    by: Verifier,
+    demand: Demand,
+}
+
+impl BlockRead {
+    fn new(block: Block, within: Range<u32>, by: Verifier, download: Download, position: u64) -> Self {
+        let bytes = match by {
+            Verifier::Replica => within.len() as u64,
+            Verifier::Both => u64::from(block.length),
+        };
+        let demand = Scheduler::foreground(download, position, bytes);
+        BlockRead {
+            block,
+            within,
+            by,
+            demand,
+        }
+    }
+
+    /// A read that is not part of a longer download.
+    fn single(block: Block, within: Range<u32>, by: Verifier) -> Self {
+        BlockRead::new(block, within, by, Download::default(), 0)
+    }
+}
+
+impl Coordinator {
+    /// The block, if this node has the range `within` in memory. Blocks are addressed by their hash, so the node need
+    /// not be one of its replicas.
+    pub fn cached_block(&self, block: Block, within: &Range<u32>) -> Option<CachedBlock> {
+        self.note_operation();
+        let within = within.start as usize..within.end as usize;
+        let block_store = self.replica.block_store();
+        block_store.cached(block.name, block.length as usize, &within)
+    }
+
+    /// Fetches the range `within` of a block from one replica, and hedges to another if that one stops delivering.
+    #[boxed]
+    pub async fn fetch_within(&self, block: Block, within: Range<u32>) -> Result<Bytes, BlockFailure> {
+        self.note_operation();
+        self.read_block(BlockRead::single(block, within, Verifier::Replica))
+            .await
+    }
+
+    /// Like [`Self::fetch_within`], but verifies the hash of the whole block. A replica that finds its own copy altered
+    /// repairs it.
+    #[boxed]
+    pub async fn fetch_verified(&self, block: Block, within: Range<u32>) -> Result<Bytes, BlockFailure> {
+        self.note_operation();
+        self.read_block(BlockRead::single(block, within, Verifier::Both)).await
+    }
+
+    /// Like [`Self::fetch_within`], for the block at `position` in a download.
+    ///
+    /// A download is not polled while its client is slow. A fetch that occupies a source's window therefore runs as a
+    /// separate task, until it ends or the returned future is dropped.
+    pub fn prefetch(
+        self: Arc<Self>,
+        (download, position): (Download, u64),
+        block: Block,
+        within: Range<u32>,
+        by: Verifier,
+    ) -> Boxed<'static, Result<Bytes, BlockFailure>> {
+        self.note_operation();
+        let read = BlockRead::new(block, within, by, download, position);
+        if self.scheduler.is_short(read.demand.bytes) {
+            return Box::pin(async move { self.read_block(read).await });
+        }
+        let (coordinator, (mut sender, receiver)) = (self.clone(), oneshot::channel());
+        let task = async move {
+            let fetched = tokio::select! {
+                biased;
+                () = sender.closed() => return,
+                fetched = coordinator.read_block(read) => fetched,
+            };
+            drop(sender.send(fetched));
+        };
+        self.env.spawner.spawn("prefetch", Box::pin(task));
+        Box::pin(async move { receiver.await.unwrap_or(Err(BlockError::Unreached.into())) })
+    }
+
+    /// Whether some replica has a block. It is missing only if all of them have replied.
+    #[boxed]
+    pub async fn has_block(&self, block: Block) -> Result<bool, BlockError> {
+        let first_byte = BlockRead::single(block, 0..block.length.min(1), Verifier::Replica);
+        match self.read_block(first_byte).await {
+            Err(failure) if failure.error == BlockError::Missing => Ok(false),
+            fetched => fetched.map(|_| true).map_err(|failure| failure.error),
+        }
+    }
+
+    /// Retries under a newer view, because a replica may have dropped the block together with its partition.
+    async fn read_block(&self, read: BlockRead) -> Result<Bytes, BlockFailure> {
+        let mut place = self.place(&Placement::Block(read.block.name));
+        loop {
+            match (self.read_block_at(&place, &read).await, self.moved(&place)) {
+                (Err(failure), Some(moved)) if matches!(failure.error, BlockError::Missing | BlockError::Unreached) => {
+                    place = moved;
+                }
+                (fetched, _) => return fetched,
+            }
+        }
+    }
+
+    async fn read_block_at(&self, place: &Place, read: &BlockRead) -> Result<Bytes, BlockFailure> {
+        let (block, within) = (read.block, read.within.start as usize..read.within.end as usize);
+
+        let mut fetch = Fetch::new(self, self.block_sources(place), read.demand.clone(), |node| {
+            self.request_block(place, node, read)
+        });
+        let mut failure = BlockFailure::from(BlockError::Missing);
+        while let Some((_, received)) = fetch.next_reply().await {
+            match received {
+                (CallReply::Block, data) if read.by == Verifier::Both => {
+                    let named = Box::pin(self.hash_block(data, Urgency::Now)).await?;
+                    if named.name() == block.name && named.data().len() == block.length as usize {
+                        return Ok(named.data().slice(within));
+                    }
+                }
+                (CallReply::Block, data) if data.len() == within.len() => return Ok(data),
+                // An older node sends the whole block.
+                (CallReply::Block, data) if data.len() == block.length as usize => return Ok(data.slice(within)),
+                (CallReply::NoBlock | CallReply::Block, _) => {}
+                // A replica that fails may still have the block.
+                (_, body) => {
+                    failure.error = BlockError::Unreached;
+                    failure.cause = failure.cause.or(StorageFault::decode(&body));
+                }
+            }
+        }
+        if !fetch.silent_sources().is_empty() {
+            failure.error = BlockError::Unreached;
+        }
+        Err(failure)
+    }
+
+    /// The replicas of a block. One that is still syncing probably does not have it yet.
+    fn block_sources(&self, place: &Place) -> Vec<Source> {
+        let known = self.layouts().now();
+        let oldest = known.peer.knowledge.layout(place.view.lo);
+        self.rank_sources(place.sets.members(), |node| {
+            let held = oldest.is_some_and(|oldest| oldest.holds(node, place.partition));
+            held && known.synced(place.partition, node) >= place.view.lo
+        })
+    }
+
+    fn request_block(
+        &self,
+        place: &Place,
+        node: NodeId,
+        read: &BlockRead,
+    ) -> Boxed<'static, SizedReply<ReplyWithBody>> {
+        let call = match read.by == Verifier::Replica && self.calls.supports_fetch_within(node) {
+            true => Call::FetchWithin {
+                block: read.block.name,
+                from: read.within.start,
+                to: read.within.end,
+            },
+            false => Call::FetchBlock(read.block.name),
+        };
+        self.request_data(place, node, call)
+    }
+
+    /// Sends a call whose reply has its data in the body, as the request of a [`Fetch`].
+    pub(crate) fn request_data(
+        &self,
+        place: &Place,
+        node: NodeId,
+        call: Call,
+    ) -> Boxed<'static, SizedReply<ReplyWithBody>> {
+        let called = self.call(node, Lane::Bulk, place.envelope(call), Payload::Nothing);
+        Box::pin(async move {
+            let reply = called.await;
+            let bytes = reply.1.len() as u64;
+            (reply, bytes)
+        })
+    }
+}
