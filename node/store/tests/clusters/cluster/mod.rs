@@ -21,6 +21,7 @@ mod presence;
 mod redundancy;
 mod repairs;
 mod shards;
+mod slow_fetches;
 mod stale_copies;
 mod tombstones;
 mod transitions;

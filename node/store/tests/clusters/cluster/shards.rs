@@ -107,6 +107,28 @@ fn a_replica_that_missed_a_move_is_repaired_and_drops_the_departed_rows() {
 }
 
 #[test]
+fn a_move_of_inline_bodies_finishes_on_slow_links() {
+    Simulation::run(1, |simulation| async move {
+        let cluster = Cluster::four(&simulation).await;
+        let bytes = cluster.put_inline_objects("n", 64).await as u64;
+        simulation.sleep(Duration::from_secs(2)).await;
+        cluster.slow_down_uplinks();
+        let peers = || cluster.nodes.iter().map(|node| trellis_link::PeerId(node.member.key));
+        let sent_by = |from| {
+            peers()
+                .map(|to| cluster.world.network.sent_bytes(from, to))
+                .sum::<u64>()
+        };
+        let before: u64 = peers().map(sent_by).sum();
+        cluster.split(&simulation, 0).await;
+        // One copy reaches the node that drives the move, and one each replica of the destination.
+        let sent = peers().map(sent_by).sum::<u64>() - before;
+        assert!(sent < 9 * bytes / 2, "{sent} for {bytes}");
+        assert_eq!(cluster.get(1, "n63").await.unwrap()[0], 63);
+    });
+}
+
+#[test]
 fn tombstones_are_purged_in_every_shard_after_a_move() {
     Simulation::run(2, |simulation| async move {
         let cluster = Cluster::four(&simulation).await;
