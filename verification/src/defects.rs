@@ -9,7 +9,7 @@ use trellis_spec::flaw::Flaw;
 use crate::cluster::CLOCK_SKEW_VARIABLE;
 use crate::workload::seeded::BUG_VARIABLE;
 
-const DRIVER_FLAWS: [NodeFlaw; 10] = [
+const DRIVER_FLAWS: [NodeFlaw; 11] = [
     NodeFlaw::AnswersBeforeDurable,
     NodeFlaw::PromisesForgotten,
     NodeFlaw::ChangesLost,
@@ -20,6 +20,7 @@ const DRIVER_FLAWS: [NodeFlaw; 10] = [
     NodeFlaw::UnknownIsDone,
     NodeFlaw::OldCopyUnnoticed,
     NodeFlaw::FullUnseen,
+    NodeFlaw::FixedBlockDeadline,
 ];
 
 /// Why the defects could not be selected.
@@ -74,7 +75,7 @@ fn parse_skew_us(milliseconds: String) -> Result<i64, DefectError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::simulation::SEEDED_READ_BUGS;
+    use crate::simulation::{SEEDED_READ_BUGS, SEEDED_TRANSFER_BUG};
     use crate::workload::seeded::BUGS;
 
     #[test]
@@ -92,7 +93,8 @@ mod tests {
     /// The model detects the flaws of the protocols, but does not run the driver.
     #[test]
     fn some_workload_searches_for_every_flaw_of_the_driver() {
-        let hunted: Vec<Bug> = BUGS.iter().map(|bug| parse_bug(bug.name.to_owned()).unwrap()).collect();
+        let names = BUGS.iter().map(|bug| bug.name).chain([SEEDED_TRANSFER_BUG]);
+        let hunted: Vec<Bug> = names.map(|name| parse_bug(name.to_owned()).unwrap()).collect();
         for flaw in DRIVER_FLAWS {
             assert!(hunted.contains(&Bug::Driver(flaw)), "{flaw:?}");
         }

@@ -38,7 +38,7 @@ struct Arguments {
     /// Run as many seeds as fit into this many minutes.
     #[arg(long)]
     minutes: Option<u64>,
-    /// The fault profile. By default, every third seed uses `storm`, and some others use `plenty` or `decay`.
+    /// The fault profile. By default, every third seed uses `storm`, and some others use `plenty`, `decay` or `uplinks`.
     /// No seed selects `versions`, `k2v`, `shards`, `reads`, `dates` or `snapshots`.
     #[arg(long, alias = "weather", value_enum)]
     profile: Option<FaultProfile>,
@@ -151,6 +151,8 @@ fn setup(arguments: &Arguments, number: u64) -> Setup {
         FaultProfile::Plenty
     } else if seed.is_multiple_of(7) {
         FaultProfile::Decay
+    } else if seed.is_multiple_of(11) {
+        FaultProfile::Uplinks
     } else {
         FaultProfile::Varied
     };
@@ -158,7 +160,7 @@ fn setup(arguments: &Arguments, number: u64) -> Setup {
     let node_counts: [usize; 4] = match profile {
         FaultProfile::Varied | FaultProfile::Plenty | FaultProfile::Dates => [3, 1, 3, 5],
         FaultProfile::Decay | FaultProfile::Snapshots => [3, 3, 5, 4],
-        FaultProfile::Versions | FaultProfile::K2v => [3, 4, 3, 5],
+        FaultProfile::Versions | FaultProfile::K2v | FaultProfile::Uplinks => [3, 4, 3, 5],
         FaultProfile::Storm => [5, 4, 5, 3],
         FaultProfile::Shards => [4, 4, 5, 4],
         FaultProfile::Reads => [3, 4, 4, 5],

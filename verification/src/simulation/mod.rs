@@ -36,6 +36,7 @@ pub mod scenario;
 mod shards;
 mod slot;
 mod snapshots;
+mod uplinks;
 mod versions;
 
 use std::any::Any;
@@ -71,6 +72,7 @@ pub use reads::SEEDED_READ_BUGS;
 pub use records::counters::Counters;
 pub use records::journal::InjectedFault;
 pub use sabotage::Sabotage;
+pub use uplinks::SEEDED_TRANSFER_BUG;
 pub use versions::VERSIONED_OPERATIONS;
 
 /// How a run ended.
@@ -173,6 +175,7 @@ async fn scenario(setup: Setup, simulation: Simulation, world: World) -> Run {
         FaultProfile::Versions => return versions::scenario(setup, simulation, world).await,
         FaultProfile::K2v => return items::scenario(setup, simulation, world).await,
         FaultProfile::Dates => Box::pin(dates::scenario(&world, &simulation)).await,
+        FaultProfile::Uplinks => Box::pin(uplinks::scenario(&world, &simulation)).await,
         FaultProfile::Snapshots => Box::pin(snapshots::scenario(&world, &simulation)).await,
         FaultProfile::Varied
         | FaultProfile::Storm
@@ -207,7 +210,8 @@ async fn ordinary_scenario(world: &World, simulation: &Simulation) {
         | FaultProfile::Shards
         | FaultProfile::Reads
         | FaultProfile::Dates
-        | FaultProfile::Snapshots => faulty.await,
+        | FaultProfile::Snapshots
+        | FaultProfile::Uplinks => faulty.await,
         FaultProfile::Storm => {
             _ = tokio::join!(
                 faulty,

@@ -9,6 +9,7 @@ mod reads;
 mod scenarios;
 mod storms;
 mod traces;
+mod uplinks;
 mod versions;
 
 /// A simulation spends a tenth of its time in glibc's allocator.

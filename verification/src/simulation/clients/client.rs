@@ -43,7 +43,8 @@ impl Client {
                 | FaultProfile::Shards
                 | FaultProfile::Reads
                 | FaultProfile::Dates
-                | FaultProfile::Snapshots => self.act(self.node()).await,
+                | FaultProfile::Snapshots
+                | FaultProfile::Uplinks => self.act(self.node()).await,
                 FaultProfile::Storm => self.act_in_storm().await,
             }
         }

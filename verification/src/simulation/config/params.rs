@@ -14,6 +14,7 @@ use trellis_spec::register::WriteMode;
 use super::setup::{FaultClass, FaultProfile, Setup};
 use super::sim::SimHandle;
 use crate::simulation::sabotage::Sabotage;
+use crate::simulation::uplinks;
 
 /// The maximum duration of a flush on fast, ordinary and slow disks.
 const FLUSHES_MAX: [Duration; 3] = [
@@ -71,6 +72,8 @@ pub(crate) struct Params {
     pub(crate) sharding: Option<Sharding>,
     /// `None` if all reads are linearizable.
     pub(crate) local_reads: Option<LocalReads>,
+    /// The uplink of each node in bytes per second. Empty if bandwidth is unlimited.
+    pub(crate) uplinks: Vec<u64>,
 }
 
 /// The parameters of a run with local reads.
@@ -123,6 +126,7 @@ impl Params {
             FaultProfile::Reads => Params::reads(sim, setup),
             FaultProfile::Dates => Params::dates(sim, setup),
             FaultProfile::Snapshots => Params::quiet(sim, setup),
+            FaultProfile::Uplinks => uplinks::params(sim, setup),
         }
     }
 
@@ -234,7 +238,7 @@ impl Params {
     }
 
     /// For runs that inject their own faults. Clients are slow, because such a run lasts long.
-    fn quiet(sim: &SimHandle, setup: &Setup) -> Self {
+    pub(crate) fn quiet(sim: &SimHandle, setup: &Setup) -> Self {
         let flush = *sim.pick(&FLUSHES_MAX[..2]);
         Params {
             clocks: ClockSkew::Small,
@@ -324,6 +328,7 @@ impl Params {
             lifecycle_day_ms: DAY_MS,
             sharding: None,
             local_reads: None,
+            uplinks: Vec::new(),
         };
         if setup.sabotage == Sabotage::FalseReports {
             // Frequent anti-entropy repair would fix the rows before any client noticed.
@@ -397,6 +402,7 @@ impl Params {
             lifecycle_day_ms: DAY_MS,
             sharding: None,
             local_reads: None,
+            uplinks: Vec::new(),
         }
     }
 }
@@ -425,6 +431,7 @@ impl Params {
             lifecycle_day_ms: DAY_MS,
             sharding: None,
             local_reads: None,
+            uplinks: Vec::new(),
         }
     }
 }

@@ -53,6 +53,9 @@ pub enum FaultProfile {
     Dates,
     /// One node is restored from an old snapshot, and restarts while its peers are up or down. Requires at least three nodes.
     Snapshots,
+    /// Large objects, repairs and rebalances on uplinks as slow as 2 Mbit/s. No transfer may fail before the faults of `varied`
+    /// start, or after they end.
+    Uplinks,
 }
 
 /// Bounds on the parameters that a seed generates, which are lowered to shrink a failing run.
@@ -140,6 +143,11 @@ impl Setup {
         Setup::under(FaultProfile::Snapshots, seed, nodes)
     }
 
+    /// A run with large objects on slow uplinks.
+    pub fn uplinks(seed: u64, nodes: usize) -> Self {
+        Setup::under(FaultProfile::Uplinks, seed, nodes)
+    }
+
     fn under(profile: FaultProfile, seed: u64, nodes: usize) -> Self {
         Setup {
             profile,
@@ -157,7 +165,7 @@ impl FaultProfile {
             FaultProfile::Storm => (10, 3, 6),
             FaultProfile::Versions => (9, 3, 30),
             FaultProfile::Reads => (9, 3, 20),
-            FaultProfile::Dates | FaultProfile::Snapshots => (4, 3, 30),
+            FaultProfile::Dates | FaultProfile::Snapshots | FaultProfile::Uplinks => (4, 3, 30),
             FaultProfile::K2v => (9, 6, 30),
             FaultProfile::Plenty => (9, 5_000, 10),
         };
@@ -240,6 +248,7 @@ impl Display for FaultProfile {
             FaultProfile::Reads => "reads",
             FaultProfile::Dates => "dates",
             FaultProfile::Snapshots => "snapshots",
+            FaultProfile::Uplinks => "uplinks",
         })
     }
 }

@@ -53,7 +53,8 @@ pub(crate) async fn run(world: World, until: Duration) {
         | FaultProfile::Shards
         | FaultProfile::Reads
         | FaultProfile::Dates
-        | FaultProfile::Snapshots => {
+        | FaultProfile::Snapshots
+        | FaultProfile::Uplinks => {
             _ = tokio::join!(
                 crash_repeatedly(&world, processes),
                 disrupt_links(&world, links),

@@ -16,6 +16,8 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 /// The limit after large clock skew. A bucket deletion that was started by a clock far ahead is treated as abandoned
 /// only once its time has passed, and the bucket's rows wait until then.
 const TIMEOUT_AFTER_LARGE_SKEW: Duration = Duration::from_secs(3 * 60 * 60);
+/// The limit on slow uplinks, enough to send every block of a run to every node through the slowest one.
+const TIMEOUT_ON_SLOW_UPLINKS: Duration = Duration::from_secs(20 * 60);
 
 const ELECTED: &str = "a layout was elected";
 
@@ -40,7 +42,8 @@ pub(crate) async fn run(world: &World, until: Duration) {
     }
 }
 
-async fn change(world: &World, at: usize) {
+/// Proposes one random layout through a node.
+pub(crate) async fn change(world: &World, at: usize) {
     let Some(next) = candidate(world, at) else { return };
     let (version, replicas) = (next.version.0, next.replication_factor);
     let coverage_event = coverage_event(world);
@@ -165,7 +168,8 @@ fn draw_others(world: &World, before: &[u16], members: usize, replicas: usize) -
 pub(crate) async fn settle(world: &World) {
     let started = world.sim.now();
     let limit = match world.params.clocks {
-        ClockSkew::Small => TIMEOUT,
+        ClockSkew::Small if world.params.uplinks.is_empty() => TIMEOUT,
+        ClockSkew::Small => TIMEOUT_ON_SLOW_UPLINKS,
         ClockSkew::Large => TIMEOUT_AFTER_LARGE_SKEW,
     };
     while let Some(missing) = unsettled(world) {
