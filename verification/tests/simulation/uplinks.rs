@@ -13,6 +13,11 @@ const EVENTS: &[&str] = &[
     "uplinks: a download outlasted the block timeout",
     "uplinks: a node was repaired",
     "uplinks: a rebalance finished",
+    "a block was relayed",
+    "a block was relayed during a layout transition",
+    "a node crashed during a relay",
+    "a relay could not fetch its block",
+    "a relay's view was older than the replica's",
 ];
 
 #[test]

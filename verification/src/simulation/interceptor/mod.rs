@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use trellis_model::worlds::rows::{ReplySummary, RequestSummary};
 use trellis_node::cluster::encode;
 use trellis_node::env::Boxed;
-use trellis_node::link::{Lane, LinkError, Message, Network, PeerId, VERSION};
+use trellis_node::link::{Lane, LinkError, Message, Network, PeerId, Progress, Traffic, VERSION};
 use trellis_node::testing::simulation::{SimulatedNode, Simulation};
 use trellis_spec::layout::View;
 use trellis_spec::peer::CallReply;
@@ -338,6 +338,14 @@ impl Network for InterceptedNetwork {
 
     fn round_trip(&self, to: PeerId) -> Option<Duration> {
         self.network.round_trip(to)
+    }
+
+    fn progress(&self, peer: PeerId, lane: Lane) -> Progress {
+        self.network.progress(peer, lane)
+    }
+
+    fn traffic(&self, peer: PeerId) -> Traffic {
+        self.network.traffic(peer)
     }
 
     fn version(&self, _to: PeerId) -> u16 {

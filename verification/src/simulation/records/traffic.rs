@@ -6,11 +6,15 @@ use trellis_node::link::{Message, PeerId, Service};
 use trellis_spec::gate::Gate;
 use trellis_spec::layout::Refusal;
 use trellis_spec::peer::{Call, CallReply, Envelope};
+use trellis_spec::quorum::NodeId;
 use trellis_spec::register::{Purpose, Reply, Request};
 use trellis_spec::row::Row;
 
 use super::counters::Counters;
 use crate::simulation::sabotage::MessageSabotage;
+
+/// The tag of a request to store a block from another replica. The envelope and the source follow it.
+const STORE_FROM: &[u8] = b"s";
 
 /// Wraps a node's service to count its requests and replies, and to apply any message sabotage.
 pub(crate) struct CountingService {
@@ -30,9 +34,13 @@ impl Service for CountingService {
                 false => Ok(envelope.call),
             });
         let (counters, sabotage) = (self.counters.clone(), self.sabotage.clone());
+        let relay = CountedRelay::of(&message, &counters);
         let serving = self.service.serve(from, message);
         Box::pin(async move {
             let mut response = serving.await;
+            if let Some(relay) = relay {
+                relay.finish(&response);
+            }
             if let (Ok(call), Ok(reply)) = (call, decode::<CallReply>(&response.head)) {
                 counters.count("requests between nodes");
                 if let Some(event) = event(&call, &reply) {
@@ -47,6 +55,40 @@ impl Service for CountingService {
             }
             response
         })
+    }
+}
+
+/// A request to fetch a block from another replica. Its outcome is counted when it is dropped.
+struct CountedRelay {
+    counters: Counters,
+    is_in_transition: bool,
+    outcome: &'static str,
+}
+
+impl CountedRelay {
+    fn of(request: &Message, counters: &Counters) -> Option<Self> {
+        let (envelope, _source) = decode::<(Envelope, NodeId)>(request.head.strip_prefix(STORE_FROM)?).ok()?;
+        Some(CountedRelay {
+            counters: counters.clone(),
+            is_in_transition: envelope.view.lo < envelope.view.hi,
+            outcome: "a node crashed during a relay",
+        })
+    }
+
+    fn finish(mut self, response: &Message) {
+        self.outcome = match decode::<CallReply>(&response.head) {
+            Ok(CallReply::Stored) if self.is_in_transition => "a block was relayed during a layout transition",
+            Ok(CallReply::Stored) => "a block was relayed",
+            Ok(CallReply::NeedData) => "a relay could not fetch its block",
+            Ok(CallReply::Refused(Refusal::Stale(_))) => "a relay's view was older than the replica's",
+            Ok(_) | Err(_) => "a replica rejected a relay",
+        };
+    }
+}
+
+impl Drop for CountedRelay {
+    fn drop(&mut self) {
+        self.counters.count(self.outcome);
     }
 }
 
