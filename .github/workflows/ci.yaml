@@ -21,6 +21,7 @@ jobs:
         with:
           init-shell: none
           micromamba-binary-path: ${{ runner.temp }}/bin/micromamba
-      - run: rustup toolchain install stable --profile default && rustup default stable
+      # The version is fixed, because each Rust release adds lints.
+      - run: rustup toolchain install 1.95.0 --profile default && rustup default 1.95.0
       # The tests of full disks, the package and the Helm chart need root for their namespaces.
       - run: sudo --preserve-env env "PATH=$RUNNER_TEMP/bin:$PATH" "HOME=$HOME" .ci/run

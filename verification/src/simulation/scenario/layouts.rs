@@ -8,7 +8,7 @@
 //! Gossip is off. A node learns a layout, or that a peer is synced, only from a step or from a message sent under that
 //! layout.
 //!
-//! Nodes run their real syncs (`Movers::sync`), whose messages the interceptor holds. A sync notices with its next
+//! Nodes run their real syncs (`Migrator::sync`), whose messages the interceptor holds. A sync notices with its next
 //! reply that a newer view has overtaken it. Its pending requests therefore get a failure reply, so that it restarts
 //! when the model's sync does.
 //!
