@@ -47,7 +47,7 @@ use crate::inventory::traffic::TrafficHistory;
 use crate::layouts::{Layouts, LayoutsError};
 use crate::peers::trust::PeerTrust;
 use crate::trace::Recorder;
-use cells::Cells;
+use cells::{Cells, counters};
 use digest::Digests;
 use fencing::RequestContext;
 use items::{ItemReplica, Items};
