@@ -17,30 +17,22 @@ pub mod routing;
 pub(crate) mod rows;
 pub(crate) mod versions;
 
-use std::ops::ControlFlow;
-use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use futures_util::future::FusedFuture;
+use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use futures_util::{FutureExt, StreamExt};
 use tokio::sync::Semaphore;
 use trellis_env::seeded::{NodeFlaw, lacks};
 use trellis_env::{Boxed, Env};
 use trellis_link::{Lane, Network, PeerId};
-use trellis_spec::gate::Gate;
-use trellis_spec::peer::{Call, CallReply, Envelope};
+use trellis_spec::peer::Envelope;
 use trellis_spec::quorum::NodeId;
-use trellis_spec::register::{Audience, Fetch, Input, Reply, Request, RoundRequest, Step};
-use trellis_spec::row::Row;
-use trellis_spec::shard::shard_of_row;
-use trellis_spec::stamp::{Incarnation, Issuer, Stamp};
-use trellis_spec::trace::{AttemptRun, Traced};
+use trellis_spec::register::{Audience, Reply};
+use trellis_spec::stamp::{Incarnation, Issuer};
 
 use crate::common::key_locks::KeyLocks;
 use crate::common::limits::Limits;
-use crate::common::recorded::Recorded;
 use crate::layouts::Layouts;
 use crate::layouts::recovery::RecoveryState;
 use crate::peers::trust::EventTime;
@@ -49,24 +41,11 @@ use fetching::Scheduler;
 use items::Dots;
 use items::listeners::Listeners;
 use quorum::calls::Calls;
-use quorum::misses::{PendingAcks, ack_of};
-use quorum::recorded;
-use quorum::replies::{ReplyTracker, proposes};
+pub use quorum::driver::AttemptResult;
 pub use quorum::retry::Contention;
-use quorum::retry::Tries;
 use quorum::throttle::Throttle;
-use routing::place::{Place, Subject};
-use routing::route::is_redirection;
+use routing::place::Place;
 use routing::shard_maps::ShardMaps;
-
-/// The outcome of an attempt, and what the replies showed about gates and disks.
-pub struct AttemptResult<O> {
-    pub outcome: O,
-    /// The gate as the replicas reported it: closed if any did.
-    pub gate: Gate,
-    /// Whether every replica rejected the request for lack of space, so that nothing can have been written.
-    pub full: bool,
-}
 
 /// Runs the operations of one node on the rows of the cluster.
 pub struct Coordinator {
@@ -93,9 +72,6 @@ pub struct Coordinator {
     /// Limits the rate of background work.
     pub throttle: Throttle,
 }
-
-/// A reply, with the number of its round and its sender.
-type RoundReply = (u32, NodeId, CallReply);
 
 impl Coordinator {
     /// Creates the coordinator of a process that is starting.
@@ -138,171 +114,9 @@ impl Coordinator {
         self.issuer().incarnation()
     }
 
-    /// Runs `attempt` on a row to its end.
-    pub async fn run<A: Traced>(
-        &self,
-        row: impl Into<Subject<'_>>,
-        place: Place,
-        attempt: A,
-        first: Stamp,
-        contention: Contention,
-    ) -> AttemptResult<A::Outcome> {
-        let ready = std::future::ready(ControlFlow::Continue(()));
-        self.run_when(row, place, attempt, first, contention, ready).await
-    }
-
-    /// Like [`Self::run`], but holds back replies until `ready` completes, which the attempt sees as a slow network. If
-    /// `ready` returns `Break`, the attempt ends as it would at its deadline.
-    pub(crate) async fn run_when<A: Traced>(
-        &self,
-        row: impl Into<Subject<'_>>,
-        mut place: Place,
-        attempt: A,
-        first: Stamp,
-        contention: Contention,
-        ready: impl Future<Output = ControlFlow<()>>,
-    ) -> AttemptResult<A::Outcome> {
-        let row = row.into();
-        let attempt = &mut recorded::attempt(self.replica.recorder(), row, &place, attempt);
-        let mut ready = pin!(ready.fuse());
-        let mut deadline = self.deadline();
-        let mut stragglers = self.straggler_timer(&place);
-        let mut calls: FuturesUnordered<Boxed<'static, RoundReply>> = FuturesUnordered::new();
-        let mut early = Vec::new();
-        let mut tracker = ReplyTracker::default();
-        let mut tries = Tries::new(self.env.clock.monotonic());
-        let (mut stamp, mut step) = (first, attempt.on(Input::Start(first)));
-        let outcome = loop {
-            match step {
-                Step::Done(outcome) => break outcome,
-                Step::Ask(round_request) => {
-                    let is_deferred = self.defers(&place, &round_request.request) && shard_of_row(row.key).is_some();
-                    if is_deferred && self.await_reconciliation().await.is_err() {
-                        step = attempt.on(Input::Deadline);
-                        continue;
-                    }
-                    tracker.next_round(round_request.round, proposes(&round_request.request));
-                    stragglers = self.straggler_timer(&place);
-                    self.send(row, &place, &round_request, attempt, &mut calls);
-                }
-                Step::Again { above } if contention == Contention::Yielding && self.is_recent(above) => {
-                    step = attempt.on(Input::Deadline);
-                    continue;
-                }
-                Step::Again { above } => {
-                    self.pause(&mut tries, contention).await;
-                    // Stay above the previous stamp even if the clock went back. Otherwise an earlier value that a
-                    // minority accepted could override the one that is acknowledged now.
-                    stamp = self.stamp(above.max(stamp));
-                    step = attempt.on(Input::Again(stamp));
-                    continue;
-                }
-                Step::Wait => {}
-            }
-            let is_ready = ready.is_terminated();
-            step = tokio::select! {
-                biased;
-                flow = &mut ready => if flow.is_break() {
-                    attempt.on(Input::Deadline)
-                } else {
-                    deadline = self.deadline();
-                    Step::Wait
-                },
-                Some(received) = next(is_ready, &mut early, &mut calls) => if is_ready {
-                    let (round, node, call_reply) = received;
-                    if is_redirection(&call_reply)
-                        && let Some(moved) = self.redirect(&place, row.key, &call_reply).await
-                    {
-                        place = moved;
-                        step = attempt.on(Input::View(place.sets.clone()));
-                        continue;
-                    }
-                    if tracker.record(round, node, &call_reply) && let CallReply::Row { reply, .. } = call_reply {
-                        self.observe(&reply);
-                        attempt.on(Input::Reply(round, node, reply))
-                    } else if tracker.should_give_up(&place.sets) {
-                        attempt.on(Input::Deadline)
-                    } else {
-                        Step::Wait
-                    }
-                } else {
-                    early.push(received);
-                    Step::Wait
-                },
-                () = &mut stragglers => if tracker.is_quorum_impossible(&place.sets) {
-                    attempt.on(Input::Deadline)
-                } else {
-                    stragglers = self.straggler_timer(&place);
-                    attempt.on(Input::Patience)
-                },
-                () = &mut deadline, if is_ready => attempt.on(Input::Deadline),
-            };
-        };
-        self.finish_attempt(outcome, tracker, &place, calls)
-    }
-
-    /// Ends an attempt. The replicas that have not yet responded to its last proposal get some more time.
-    fn finish_attempt<O>(
-        &self,
-        outcome: O,
-        tracker: ReplyTracker,
-        place: &Place,
-        calls: FuturesUnordered<Boxed<'static, RoundReply>>,
-    ) -> AttemptResult<O> {
-        let (gate, full) = (tracker.gate, tracker.is_full(&place.sets));
-        if !tracker.has_proposed() {
-            // The outstanding requests carry no value, so their replicas miss nothing.
-            return AttemptResult { outcome, gate, full };
-        }
-        let mut pending_acks = tracker.acknowledged(&place.sets).map(|(round, acks)| {
-            let mut pending_acks = PendingAcks::new(&self.calls, place);
-            acks.into_iter().for_each(|(node, ack)| pending_acks.record(node, ack));
-            (round, pending_acks)
-        });
-        self.linger(
-            calls,
-            self.limits.inline_max_bytes,
-            move |(round, node, call_reply): RoundReply| {
-                if let Some((proposed, pending_acks)) = &mut pending_acks
-                    && *proposed == round
-                {
-                    pending_acks.record(node, ack_of(&call_reply));
-                }
-            },
-        );
-        AttemptResult { outcome, gate, full }
-    }
-
     fn deadline(&self) -> Boxed<'static, ()> {
         let limit = Duration::from_millis(self.limits.request_deadline_ms);
         self.env.clock.sleep(limit)
-    }
-
-    fn send<A: Traced>(
-        &self,
-        row: Subject<'_>,
-        place: &Place,
-        round_request: &RoundRequest<Row>,
-        attempt: &mut Recorded<'_, A, AttemptRun>,
-        calls: &mut FuturesUnordered<Boxed<'static, RoundReply>>,
-    ) {
-        let (nodes, with_body) = self.recipients(place, round_request.audience);
-        for (rank, node) in nodes.into_iter().enumerate() {
-            let request = match &round_request.request {
-                Request::Read(Fetch::Full) if rank >= with_body => Request::Read(Fetch::Head),
-                Request::Read(_) | Request::Prepare { .. } => round_request.request.clone(),
-                Request::Write(_) | Request::WriteBack(_) | Request::Accept(_) => round_request.request.clone(),
-            };
-            attempt.also(|run| run.sent(node, &request));
-            let call = Call::Row {
-                key: row.key.clone(),
-                gate: row.gate.cloned(),
-                request,
-            };
-            let pending_reply = self.call_member(place, node, Lane::Control, call);
-            let round = round_request.round;
-            calls.push(Box::pin(async move { (round, node, pending_reply.await.0) }));
-        }
     }
 
     /// The recipients of a request, nearest first, and how many of them must return the inline body for a read. One
@@ -433,18 +247,6 @@ impl Coordinator {
 
     fn issuer(&self) -> std::sync::MutexGuard<'_, Issuer> {
         self.issuer.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// The next reply. Once `is_ready`, the replies that were held back come first.
-async fn next(
-    is_ready: bool,
-    early: &mut Vec<RoundReply>,
-    calls: &mut FuturesUnordered<Boxed<'static, RoundReply>>,
-) -> Option<RoundReply> {
-    match early.pop_if(|_| is_ready) {
-        Some(received) => Some(received),
-        None => calls.next().await,
     }
 }
 

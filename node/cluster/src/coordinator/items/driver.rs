@@ -1,6 +1,6 @@
 //! Runs a state machine of [`trellis_spec::causal`] against the replicas of a partition.
 
-use std::future::pending;
+use std::future::{pending, poll_fn};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,9 +14,10 @@ use trellis_spec::quorum::NodeId;
 
 use super::listeners::Subscription;
 use crate::coordinator::quorum::calls::Calls;
-use crate::coordinator::quorum::replies::ReplyTracker;
+use crate::coordinator::quorum::driver::{Quorum, Timeout};
+use crate::coordinator::quorum::replies::RoundReply;
 use crate::coordinator::routing::place::Place;
-use crate::coordinator::{AttemptResult, Coordinator, RoundReply};
+use crate::coordinator::{AttemptResult, Coordinator};
 use crate::replica::Payload;
 use crate::replica::fencing::RequestContext;
 use crate::replica::items::message::{ItemCall, ItemMessage, ItemReply};
@@ -71,14 +72,13 @@ impl Coordinator {
     /// Runs `machine` to its end. `call_for` converts its requests, and `timeout` limits the duration of a poll.
     pub(super) async fn exchange<M: Exchange>(
         &self,
-        mut place: Place,
+        place: Place,
         mut machine: M,
         call_for: impl Fn(M::Request) -> ItemCall + Send,
         timeout: Option<Duration>,
     ) -> AttemptResult<M::Outcome> {
         let mut timeout = timeout.map(|timeout| self.env.clock.sleep(timeout));
-        let (mut deadline, mut stragglers) = (None, None);
-        let (mut tracker, mut current) = (ReplyTracker::default(), None);
+        let (mut quorum, mut current) = (Quorum::new(self, place), None);
         let mut step = machine.on(Input::Start);
         let outcome = loop {
             let round = match (step, &mut current) {
@@ -87,35 +87,37 @@ impl Coordinator {
                 (Step::Wait, None) => unreachable!("every machine starts with a request"),
                 (Step::Send { round, request }, current) => {
                     let call = Arc::new(call_for(request));
-                    tracker.next_round(round, matches!(*call, ItemCall::Item(_, Request::Write(_))));
-                    current.insert(self.start_round(&place, round, call))
+                    quorum.retries_rejections = call.is_watch();
+                    quorum
+                        .tracker
+                        .next_round(round, matches!(*call, ItemCall::Item(_, Request::Write(_))));
+                    current.insert(self.start_round(&quorum.place, round, call))
                 }
             };
-            if machine.is_waiting() {
-                (deadline, stragglers) = (None, None);
-            } else {
-                deadline.get_or_insert_with(|| self.deadline());
-                stragglers.get_or_insert_with(|| self.straggler_timer(&place));
+            let has_timers = !machine.is_waiting();
+            match has_timers {
+                true => _ = quorum.start_deadline(),
+                false => quorum.stop_timers(),
             }
             let input = tokio::select! {
                 biased;
                 () = expiry(&mut timeout) => Some(Input::Deadline),
-                Some(event) = round.events.next() => self.on_event::<M>(event, round, &mut place, &mut tracker),
-                () = expiry(&mut stragglers) => {
-                    stragglers = None;
-                    let is_quorum_impossible = !round.call.is_watch() && tracker.is_quorum_impossible(&place.sets);
-                    Some(if is_quorum_impossible { Input::Deadline } else { Input::Timeout })
-                }
-                () = expiry(&mut deadline) => Some(Input::Deadline),
+                Some(event) = round.events.next() => self.on_event::<M>(event, round, &mut quorum),
+                expired = poll_fn(|context| quorum.poll_timers(context)), if has_timers => Some(match expired {
+                    Timeout::Stragglers => Input::Timeout,
+                    Timeout::Deadline => Input::Deadline,
+                }),
             };
             step = input.map_or(Step::Wait, |input| machine.on(input));
         };
         let mut is_rejected_by_all = false;
         if let Some(round) = current.as_mut().filter(|_| M::is_item_full(&outcome)) {
-            is_rejected_by_all = Box::pin(self.is_rejected_by_all(round, &place)).await;
+            is_rejected_by_all = Box::pin(self.is_rejected_by_all(round, &quorum.place)).await;
         }
-        let outstanding = current.filter(|_| tracker.has_proposed()).map(Round::into_replies);
-        let mut result = self.finish_attempt(outcome, tracker, &place, outstanding.unwrap_or_default());
+        if let Some(round) = current.filter(|_| quorum.tracker.has_proposed()) {
+            round.hand_over(&mut quorum);
+        }
+        let mut result = quorum.finish(outcome);
         result.full |= is_rejected_by_all;
         result
     }
@@ -145,29 +147,26 @@ impl Coordinator {
         &self,
         event: Event,
         round: &mut Round,
-        place: &mut Place,
-        tracker: &mut ReplyTracker,
+        quorum: &mut Quorum<'_>,
     ) -> Option<Input<M::Response>> {
         let (node, call_reply, reply, subscription) = match event {
             Event::Reply(node, call_reply, reply, subscription) => (node, call_reply, reply, subscription),
             Event::Fired(node, was_watching) => {
                 // Every replica of an old view may be gone, so that none would report the new one.
-                if let Some(moved) = self.moved(place) {
-                    *place = moved;
-                    return Some(Input::View(place.sets.clone()));
+                if let Some(sets) = quorum.follow_view() {
+                    return Some(Input::View(sets));
                 }
-                round.events.push(self.send_items(node, place, &round.call));
+                round.events.push(self.send_items(node, &quorum.place, &round.call));
                 return (!was_watching).then_some(Input::Disconnected(node));
             }
         };
         if let CallReply::Refused(_) = call_reply
-            && let Some(moved) = self.moved(place)
+            && let Some(sets) = quorum.follow_view()
         {
-            *place = moved;
-            return Some(Input::View(place.sets.clone()));
+            return Some(Input::View(sets));
         }
-        tracker.record(round.number, node, &call_reply);
         round.rejections += usize::from(is_rejection(&call_reply));
+        quorum.tracker.record(&RoundReply::new(round.number, node, call_reply));
         if let (Some(ItemReply::Watching(nonce)), Some(mut subscription)) = (&reply, subscription) {
             subscription.confirm(*nonce);
             (round.events).push(Box::pin(async move { Event::Fired(node, subscription.fired().await) }));
@@ -182,7 +181,7 @@ impl Coordinator {
                 }));
                 Some(Input::Disconnected(node))
             }
-            None => tracker.should_give_up(&place.sets).then_some(Input::Deadline),
+            None => quorum.should_give_up().then_some(Input::Deadline),
         }
     }
 
@@ -212,16 +211,17 @@ impl Coordinator {
 }
 
 impl Round {
-    fn into_replies(self) -> FuturesUnordered<Boxed<'static, RoundReply>> {
-        let call_reply = |event: Boxed<'static, Event>| -> Boxed<'static, RoundReply> {
-            Box::pin(async move {
+    /// Passes the outstanding calls to the quorum, which waits for them in the background.
+    fn hand_over(self, quorum: &mut Quorum<'_>) {
+        let round = self.number;
+        for event in self.events {
+            quorum.add_call(Box::pin(async move {
                 match event.await {
-                    Event::Reply(node, call_reply, ..) => (self.number, node, call_reply),
-                    Event::Fired(node, _) => (self.number, node, CallReply::Failed),
+                    Event::Reply(node, call_reply, ..) => RoundReply::new(round, node, call_reply),
+                    Event::Fired(node, _) => RoundReply::new(round, node, CallReply::Failed),
                 }
-            })
-        };
-        self.events.into_iter().map(call_reply).collect()
+            }));
+        }
     }
 }
 

@@ -15,6 +15,19 @@ use crate::inventory::misses::Miss;
 /// For each replica that replied to a proposal, whether it stored the value, or why not.
 pub(in crate::coordinator) type Acks = BTreeMap<NodeId, Result<(), Miss>>;
 
+/// The reply of one replica in one round.
+pub(in crate::coordinator) struct RoundReply {
+    pub round: u32,
+    pub node: NodeId,
+    pub reply: CallReply,
+}
+
+impl RoundReply {
+    pub(in crate::coordinator) fn new(round: u32, node: NodeId, reply: CallReply) -> Self {
+        RoundReply { round, node, reply }
+    }
+}
+
 /// The rejections and acknowledgements that one attempt has received.
 #[derive(Default)]
 pub(crate) struct ReplyTracker {
@@ -51,7 +64,8 @@ impl ReplyTracker {
     }
 
     /// Records a reply, and returns whether it contains an input for the attempt.
-    pub(crate) fn record(&mut self, round: u32, node: NodeId, call_reply: &CallReply) -> bool {
+    pub(in crate::coordinator) fn record(&mut self, received: &RoundReply) -> bool {
+        let (round, node, call_reply) = (received.round, received.node, &received.reply);
         let proposal = self.proposal.as_mut().filter(|(proposed, _)| *proposed == round);
         let is_proposal = proposal
             .map(|(_, acks)| acks.insert(node, ack_of(call_reply)))

@@ -40,12 +40,12 @@ impl Coordinator {
     /// Runs a compare-and-swap whose change `decided` supplies while the promises are being collected.
     ///
     /// It does not take the key's lock, because a caller that holds the lock of another key could deadlock with itself.
-    pub async fn swap_when<E: From<ClusterError>>(
+    pub async fn swap_when<E: From<ClusterError> + Send>(
         &self,
         target: &Target,
         op: OpId,
         until_us: u64,
-        decided: impl Future<Output = Result<Swap, E>>,
+        decided: impl Future<Output = Result<Swap, E>> + Send,
     ) -> Result<Swapped, E> {
         self.check_clock().await?;
         let place = self.place_at(&target.address);
@@ -63,7 +63,14 @@ impl Coordinator {
             }
         };
         let result = self
-            .run_when(target, place, attempt, first, Contention::Expected, ready)
+            .run_when(
+                target.into(),
+                place,
+                attempt,
+                first,
+                Contention::Expected,
+                Some(Box::pin(ready)),
+            )
             .await;
         if let Some(error) = failure {
             return Err(error);

@@ -1,6 +1,7 @@
 //! Operations on a single row.
 
 pub(crate) mod conditional;
+pub(super) mod driver;
 pub(crate) mod inquiry;
 pub(crate) mod local;
 pub(crate) mod operations;

@@ -5,27 +5,26 @@ pub(crate) mod attempt_log;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
+use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
-use trellis_env::{Boxed, boxed};
 use trellis_link::Lane;
 use trellis_spec::gate::{Gate, GateState};
 use trellis_spec::machine::Machine;
 use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::{NodeId, Verdict, Vote};
-use trellis_spec::register::{Accepted, Audience, Content, Fetch, OpId, Reply, Request as RowRequest};
+use trellis_spec::register::{Accepted, Audience, Content, OpId, Reply, Request as RowRequest};
 use trellis_spec::row::{Object, ObjectChange, VersionedKey};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::version::{self, Input, Operation, Request, Response, RowId, Step, VersionId};
 
-use super::quorum::replies::{ReplyTracker, proposes};
+use super::quorum::driver::{Event, Quorum, Timeout};
+use super::quorum::replies::proposes;
 use super::quorum::retry::Tries;
-use super::routing::place::{Place, Spread};
-use super::routing::route::is_redirection;
+use super::routing::place::Spread;
+use super::rows::driver::request_for;
 use super::rows::operations::ClusterError;
 use super::versions::attempt_log::AttemptLogs;
-use super::{Contention, Coordinator, RoundReply};
+use super::{Contention, Coordinator};
 
 /// An operation on a key of a versioned bucket.
 pub type KeyCommand = version::Command<Object, ObjectChange>;
@@ -82,10 +81,8 @@ struct Driver<'a> {
     target: &'a KeyTarget,
     options: KeyOptions<'a>,
     operation: Operation<Object, ObjectChange, NodeRules>,
-    place: Place,
+    quorum: Quorum<'a>,
     contention: Contention,
-    calls: FuturesUnordered<Boxed<'static, RoundReply>>,
-    tracker: ReplyTracker,
     stamp: Stamp,
     /// Why a stamp could not be supplied.
     failure: Option<ClusterError>,
@@ -136,13 +133,12 @@ impl Coordinator {
             target,
             operation: Operation::new(command, place.sets.clone(), options.op, options.until_us),
             options,
-            place,
+            // A key that is reconciled again and again must not postpone the deadline.
+            quorum: Quorum::new(self, place).with_strict_deadline(),
             contention: match is_write && contended_row.is_none() {
                 true => Contention::Unlikely,
                 false => Contention::Expected,
             },
-            calls: FuturesUnordered::new(),
-            tracker: ReplyTracker::default(),
             stamp: Stamp::ZERO,
             failure: None,
             round: 0,
@@ -225,8 +221,6 @@ fn current_in(response: &Response<Object>) -> Option<(RowId, Stamp)> {
 impl Driver<'_> {
     async fn run(mut self) -> KeyResult {
         let coordinator = self.coordinator;
-        let mut deadline = coordinator.deadline();
-        let mut timeout = coordinator.straggler_timer(&self.place);
         let mut tries = Tries::new(coordinator.env.clock.monotonic());
         let mut step = self.supply_stamp(Stamp::ZERO, true, Input::Start).await;
         let outcome = loop {
@@ -237,12 +231,12 @@ impl Driver<'_> {
                     audience,
                     request,
                 } => {
-                    let is_deferred = matches!(&request, Request::Row(_, row) if coordinator.defers(&self.place, row));
+                    let is_deferred =
+                        matches!(&request, Request::Row(_, row) if coordinator.defers(&self.quorum.place, row));
                     if is_deferred && coordinator.await_reconciliation().await.is_err() {
                         step = self.operation.on(Input::Deadline);
                         continue;
                     }
-                    timeout = coordinator.straggler_timer(&self.place);
                     self.send(round, audience, &request);
                     Step::Wait
                 }
@@ -256,20 +250,11 @@ impl Driver<'_> {
                     }
                     self.supply_stamp(above, is_creation, Input::Stamp).await
                 }
-                // The deadline comes first, so that a key that is reconciled again and again cannot postpone it.
-                Step::Wait => tokio::select! {
-                    biased;
-                    () = &mut deadline => self.operation.on(Input::Deadline),
-                    Some(received) = self.calls.next() => match is_redirection(&received.2) {
-                        true => self.on_redirection(received).await,
-                        false => self.on_reply(received),
-                    },
-                    () = &mut timeout => {
-                        timeout = coordinator.straggler_timer(&self.place);
-                        let is_quorum_impossible = self.tracker.is_quorum_impossible(&self.place.sets);
-                        self.operation.on(if is_quorum_impossible { Input::Deadline } else { Input::Timeout })
-                    }
-                },
+                Step::Wait => {
+                    let key = &self.target.key;
+                    let event = self.quorum.next(&|| key.row(RowId::Current).key).await;
+                    self.on_event(event)
+                }
             };
         };
         self.finish(outcome)
@@ -299,50 +284,39 @@ impl Driver<'_> {
     }
 
     fn send(&mut self, round: u32, audience: Audience, request: &Request<Object>) {
-        let coordinator = self.coordinator;
-        let is_proposal = matches!(request, Request::Row(_, request) if proposes(request));
-        self.tracker.next_round(round, is_proposal);
+        let (target, is_proposal) = (
+            self.target,
+            matches!(request, Request::Row(_, request) if proposes(request)),
+        );
         self.round = round;
         self.current.clear();
-        let (nodes, with_body) = coordinator.recipients(&self.place, audience);
-        for (rank, node) in nodes.into_iter().enumerate() {
-            let request = match request {
-                Request::Row(row, RowRequest::Read(Fetch::Full)) if rank >= with_body => {
-                    Request::Row(*row, RowRequest::Read(Fetch::Head))
+        self.quorum
+            .send(round, is_proposal, audience, &mut |_, needs_body| Call::Key {
+                key: target.key.clone(),
+                gate: target.gate,
+                request: match request {
+                    Request::Row(row, request) => Request::Row(*row, request_for(request, needs_body)),
+                    Request::Scan(_) => request.clone(),
+                },
+            });
+    }
+
+    fn on_event(&mut self, event: Event) -> Step<Object> {
+        match event {
+            Event::Reply(round, node, CallReply::Key { response, .. }) => {
+                if let Response::Current { reply, .. } | Response::Version { reply, .. } = &response {
+                    self.coordinator.observe(reply);
                 }
-                Request::Row(..) | Request::Scan(_) => request.clone(),
-            };
-            let (key, gate) = (self.target.key.clone(), self.target.gate);
-            let pending_reply =
-                coordinator.call_member(&self.place, node, Lane::Control, Call::Key { key, gate, request });
-            self.calls
-                .push(Box::pin(async move { (round, node, pending_reply.await.0) }));
-        }
-    }
-
-    async fn on_redirection(&mut self, received: RoundReply) -> Step<Object> {
-        let row = self.target.key.row(RowId::Current).key;
-        let Some(moved) = self.coordinator.redirect(&self.place, &row, &received.2).await else {
-            return self.on_reply(received);
-        };
-        self.place = moved;
-        self.operation.on(Input::View(self.place.sets.clone()))
-    }
-
-    fn on_reply(&mut self, (round, node, call_reply): RoundReply) -> Step<Object> {
-        let is_reply = self.tracker.record(round, node, &call_reply);
-        if is_reply && let CallReply::Key { response, .. } = call_reply {
-            if let Response::Current { reply, .. } | Response::Version { reply, .. } = &response {
-                self.coordinator.observe(reply);
+                if round == self.round {
+                    self.current.extend(current_in(&response).map(|row| (node, row)));
+                }
+                self.operation.on(Input::Response(round, node, response))
             }
-            if round == self.round {
-                self.current.extend(current_in(&response).map(|row| (node, row)));
-            }
-            self.operation.on(Input::Response(round, node, response))
-        } else if self.tracker.should_give_up(&self.place.sets) {
-            self.operation.on_abstention()
-        } else {
-            Step::Wait
+            Event::Reply(..) => Step::Wait,
+            Event::View(sets) => self.operation.on(Input::View(sets)),
+            Event::Rejected => self.operation.on_abstention(),
+            Event::Timeout(Timeout::Stragglers) => self.operation.on(Input::Timeout),
+            Event::Timeout(Timeout::Deadline) => self.operation.on(Input::Deadline),
         }
     }
 
@@ -352,15 +326,13 @@ impl Driver<'_> {
             true => Vote::Yes,
             false => Vote::No,
         };
-        (self.place.sets.verdict(vote) == Verdict::Reached).then_some(*newest)
+        (self.quorum.place.sets.verdict(vote) == Verdict::Reached).then_some(*newest)
     }
 
     fn finish(self, outcome: KeyOutcome) -> KeyResult {
         let chosen = self.chosen();
-        let (is_gated, has_proposed) = (self.tracker.is_gated, self.tracker.has_proposed());
-        let result = self
-            .coordinator
-            .finish_attempt(outcome, self.tracker, &self.place, self.calls);
+        let (is_gated, has_proposed) = (self.quorum.tracker.is_gated, self.quorum.tracker.has_proposed());
+        let result = self.quorum.finish(outcome);
         let outcome = match result.outcome {
             KeyOutcome::Gated => Err(ClusterError::Gated),
             KeyOutcome::Unknown | KeyOutcome::Unavailable if result.full => Err(ClusterError::Full),

@@ -1,0 +1,242 @@
+//! The part of driving an attempt that all protocols share: its deadline, stragglers, changes of view, rejections, and
+//! the replicas that miss a write.
+//!
+//! The drivers of rows, versioned keys and K2V items translate between their state machines and a [`Quorum`].
+
+use std::future::poll_fn;
+use std::task::{Context, Poll, ready};
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use trellis_env::Boxed;
+use trellis_link::Lane;
+use trellis_spec::gate::Gate;
+use trellis_spec::peer::{Call, CallReply};
+use trellis_spec::quorum::{NodeId, ReplicaSets};
+use trellis_spec::register::Audience;
+use trellis_spec::row::RowKey;
+
+use super::misses::{PendingAcks, ack_of};
+use super::replies::{ReplyTracker, RoundReply};
+use crate::coordinator::Coordinator;
+use crate::coordinator::routing::place::Place;
+use crate::coordinator::routing::route::is_redirection;
+
+/// The outcome of an attempt, and what the replies showed about gates and disks.
+pub struct AttemptResult<O> {
+    pub outcome: O,
+    /// The gate as the replicas reported it: closed if any did.
+    pub gate: Gate,
+    /// Whether every replica rejected the request for lack of space, so that nothing can have been written.
+    pub full: bool,
+}
+
+/// An input for the state machine of an attempt.
+pub(in crate::coordinator) enum Event {
+    /// A replica has replied in this round.
+    Reply(u32, NodeId, CallReply),
+    /// The view or the shard map has changed, and these are the new replicas.
+    View(ReplicaSets),
+    /// So many replicas have rejected the round that it cannot reach a quorum.
+    Rejected,
+    Timeout(Timeout),
+}
+
+/// A timer that has expired.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::coordinator) enum Timeout {
+    /// Some replicas are slow, so the attempt should not depend on them.
+    Stragglers,
+    /// The attempt must end.
+    Deadline,
+}
+
+/// The replicas of one attempt, its outstanding calls and its timers. A timer that is not running starts with the next
+/// wait.
+pub(in crate::coordinator) struct Quorum<'a> {
+    coordinator: &'a Coordinator,
+    pub place: Place,
+    pub tracker: ReplyTracker,
+    calls: FuturesUnordered<Boxed<'static, RoundReply>>,
+    /// The replies that [`Self::hold_replies`] has received.
+    held: Vec<RoundReply>,
+    deadline: Option<Boxed<'static, ()>>,
+    stragglers: Option<Boxed<'static, ()>>,
+    /// Whether the deadline takes precedence over replies that have already arrived.
+    has_strict_deadline: bool,
+    /// Whether the driver sends a rejected request again, so that rejections do not end the attempt.
+    pub retries_rejections: bool,
+}
+
+impl<'a> Quorum<'a> {
+    pub(in crate::coordinator) fn new(coordinator: &'a Coordinator, place: Place) -> Self {
+        Quorum {
+            coordinator,
+            place,
+            tracker: ReplyTracker::default(),
+            calls: FuturesUnordered::new(),
+            held: Vec::new(),
+            deadline: None,
+            stragglers: None,
+            has_strict_deadline: false,
+            retries_rejections: false,
+        }
+    }
+
+    /// Starts the deadline now, and checks it before each reply. This bounds an attempt whose rounds can repeat without
+    /// ever waiting.
+    pub(in crate::coordinator) fn with_strict_deadline(mut self) -> Self {
+        self.start_deadline();
+        self.has_strict_deadline = true;
+        self
+    }
+
+    /// Starts a round. `call_for` builds the call to each replica, given whether a read must return the inline body.
+    pub(in crate::coordinator) fn send(
+        &mut self,
+        round: u32,
+        is_proposal: bool,
+        audience: Audience,
+        call_for: &mut dyn FnMut(NodeId, bool) -> Call,
+    ) {
+        self.tracker.next_round(round, is_proposal);
+        self.stragglers = None;
+        let (nodes, with_body) = self.coordinator.recipients(&self.place, audience);
+        for (rank, node) in nodes.into_iter().enumerate() {
+            let call = call_for(node, rank < with_body);
+            let pending = self.coordinator.call_member(&self.place, node, Lane::Control, call);
+            self.add_call(Box::pin(async move { RoundReply::new(round, node, pending.await.0) }));
+        }
+    }
+
+    /// Adds an outstanding call.
+    pub(in crate::coordinator) fn add_call(&mut self, call: Boxed<'static, RoundReply>) {
+        self.calls.push(call);
+    }
+
+    /// Waits for the next event. `row` returns the key that determines the attempt's shard.
+    pub(in crate::coordinator) async fn next(&mut self, row: &(dyn Fn() -> RowKey + Sync)) -> Event {
+        loop {
+            let received = match poll_fn(|context| self.poll_reply(context)).await {
+                Ok(received) => received,
+                Err(timeout) => return Event::Timeout(timeout),
+            };
+            if is_redirection(&received.reply)
+                && let Some(moved) = self.coordinator.redirect(&self.place, &row(), &received.reply).await
+            {
+                return Event::View(self.move_to(moved));
+            }
+            if self.tracker.record(&received) {
+                return Event::Reply(received.round, received.node, received.reply);
+            }
+            if self.should_give_up() {
+                return Event::Rejected;
+            }
+        }
+    }
+
+    /// Keeps the calls running until the straggler timer expires, but holds back their replies for [`Self::next`]. The
+    /// deadline does not start.
+    pub(in crate::coordinator) async fn hold_replies(&mut self) -> Event {
+        poll_fn(|context| {
+            while let Poll::Ready(Some(received)) = self.calls.poll_next_unpin(context) {
+                self.held.push(received);
+            }
+            self.poll_stragglers(context).map(Event::Timeout)
+        })
+        .await
+    }
+
+    /// Stops both timers.
+    pub(in crate::coordinator) fn stop_timers(&mut self) {
+        (self.deadline, self.stragglers) = (None, None);
+    }
+
+    /// Moves to the current view if it has changed, and returns the new replicas.
+    pub(in crate::coordinator) fn follow_view(&mut self) -> Option<ReplicaSets> {
+        let moved = self.coordinator.moved(&self.place)?;
+        Some(self.move_to(moved))
+    }
+
+    fn move_to(&mut self, place: Place) -> ReplicaSets {
+        self.place = place;
+        self.place.sets.clone()
+    }
+
+    /// Whether further waiting for this round is pointless.
+    pub(in crate::coordinator) fn should_give_up(&self) -> bool {
+        self.tracker.should_give_up(&self.place.sets)
+    }
+
+    /// Starts the deadline, unless it is running.
+    pub(in crate::coordinator) fn start_deadline(&mut self) -> &mut Boxed<'static, ()> {
+        self.deadline.get_or_insert_with(|| self.coordinator.deadline())
+    }
+
+    fn poll_reply(&mut self, context: &mut Context<'_>) -> Poll<Result<RoundReply, Timeout>> {
+        self.start_deadline();
+        if self.has_strict_deadline && self.poll_deadline(context).is_ready() {
+            return Poll::Ready(Err(Timeout::Deadline));
+        }
+        if let Some(received) = self.held.pop() {
+            return Poll::Ready(Ok(received));
+        }
+        if let Poll::Ready(Some(received)) = self.calls.poll_next_unpin(context) {
+            return Poll::Ready(Ok(received));
+        }
+        self.poll_timers(context).map(Err)
+    }
+
+    /// Polls both timers, for a driver that receives replies itself.
+    pub(in crate::coordinator) fn poll_timers(&mut self, context: &mut Context<'_>) -> Poll<Timeout> {
+        match self.poll_stragglers(context) {
+            Poll::Pending => self.poll_deadline(context).map(|()| Timeout::Deadline),
+            expired @ Poll::Ready(_) => expired,
+        }
+    }
+
+    fn poll_deadline(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        self.start_deadline().as_mut().poll(context)
+    }
+
+    /// If the round can no longer reach a quorum, the attempt ends instead of waiting for stragglers again.
+    fn poll_stragglers(&mut self, context: &mut Context<'_>) -> Poll<Timeout> {
+        let start = || self.coordinator.straggler_timer(&self.place);
+        ready!(self.stragglers.get_or_insert_with(start).as_mut().poll(context));
+        self.stragglers = None;
+        let is_hopeless = !self.retries_rejections && self.tracker.is_quorum_impossible(&self.place.sets);
+        Poll::Ready(match is_hopeless {
+            true => Timeout::Deadline,
+            false => Timeout::Stragglers,
+        })
+    }
+
+    /// Ends the attempt.
+    pub(in crate::coordinator) fn finish<O>(self, outcome: O) -> AttemptResult<O> {
+        let (gate, full) = (self.tracker.gate, self.tracker.is_full(&self.place.sets));
+        // Otherwise the outstanding requests carry no value, so their replicas miss nothing.
+        if self.tracker.has_proposed() {
+            self.linger();
+        }
+        AttemptResult { outcome, gate, full }
+    }
+
+    /// Gives the replicas that have not yet responded to the last proposal some more time, and records those that miss
+    /// it.
+    fn linger(self) {
+        let coordinator = self.coordinator;
+        let mut pending_acks = self.tracker.acknowledged(&self.place.sets).map(|(round, acks)| {
+            let mut pending_acks = PendingAcks::new(&coordinator.calls, &self.place);
+            acks.into_iter().for_each(|(node, ack)| pending_acks.record(node, ack));
+            (round, pending_acks)
+        });
+        let record = move |received: RoundReply| {
+            if let Some((proposed, pending_acks)) = &mut pending_acks
+                && *proposed == received.round
+            {
+                pending_acks.record(received.node, ack_of(&received.reply));
+            }
+        };
+        coordinator.linger(self.calls, coordinator.limits.inline_max_bytes, record);
+    }
+}

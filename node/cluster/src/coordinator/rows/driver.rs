@@ -1,0 +1,120 @@
+//! Runs a state machine of [`trellis_spec::register`] against the replicas of a row.
+
+use std::ops::ControlFlow;
+
+use trellis_env::Boxed;
+use trellis_spec::peer::{Call, CallReply};
+use trellis_spec::quorum::NodeId;
+use trellis_spec::register::{Fetch, Input, Request, Step};
+use trellis_spec::row::Row;
+use trellis_spec::shard::shard_of_row;
+use trellis_spec::stamp::Stamp;
+use trellis_spec::trace::Traced;
+
+use crate::coordinator::quorum::driver::{AttemptResult, Event, Quorum, Timeout};
+use crate::coordinator::quorum::recorded;
+use crate::coordinator::quorum::replies::proposes;
+use crate::coordinator::quorum::retry::Tries;
+use crate::coordinator::routing::place::{Place, Subject};
+use crate::coordinator::{Contention, Coordinator};
+
+impl Coordinator {
+    /// Runs `attempt` on a row to its end.
+    pub async fn run<A: Traced>(
+        &self,
+        row: impl Into<Subject<'_>>,
+        place: Place,
+        attempt: A,
+        first: Stamp,
+        contention: Contention,
+    ) -> AttemptResult<A::Outcome> {
+        self.run_when(row.into(), place, attempt, first, contention, None).await
+    }
+
+    /// Like [`Self::run`], but holds back replies until `ready` completes, which the attempt sees as a slow network. If
+    /// `ready` returns `Break`, the attempt ends as it would at its deadline.
+    pub(crate) async fn run_when<A: Traced>(
+        &self,
+        row: Subject<'_>,
+        place: Place,
+        attempt: A,
+        first: Stamp,
+        contention: Contention,
+        mut ready: Option<Boxed<'_, ControlFlow<()>>>,
+    ) -> AttemptResult<A::Outcome> {
+        let attempt = &mut recorded::attempt(self.replica.recorder(), row, &place, attempt);
+        let mut quorum = Quorum::new(self, place);
+        let mut tries = Tries::new(self.env.clock.monotonic());
+        let (mut stamp, mut step) = (first, attempt.on(Input::Start(first)));
+        loop {
+            let input = match step {
+                Step::Done(outcome) => return quorum.finish(outcome),
+                Step::Ask(asked) => {
+                    let is_deferred = self.defers(&quorum.place, &asked.request) && shard_of_row(row.key).is_some();
+                    if is_deferred && self.await_reconciliation().await.is_err() {
+                        Some(Input::Deadline)
+                    } else {
+                        let call_for = &mut |node: NodeId, needs_body: bool| {
+                            let request = request_for(&asked.request, needs_body);
+                            attempt.also(|run| run.sent(node, &request));
+                            let (key, gate) = (row.key.clone(), row.gate.cloned());
+                            Call::Row { key, gate, request }
+                        };
+                        quorum.send(asked.round, proposes(&asked.request), asked.audience, call_for);
+                        None
+                    }
+                }
+                Step::Again { above } if contention == Contention::Yielding && self.is_recent(above) => {
+                    Some(Input::Deadline)
+                }
+                Step::Again { above } => {
+                    self.pause(&mut tries, contention).await;
+                    // Stay above the previous stamp even if the clock went back. Otherwise an earlier value that a
+                    // minority accepted could override the one that is acknowledged now.
+                    stamp = self.stamp(above.max(stamp));
+                    Some(Input::Again(stamp))
+                }
+                Step::Wait => self.next_input(&mut quorum, row, &mut ready).await,
+            };
+            step = input.map_or(Step::Wait, |input| attempt.on(input));
+        }
+    }
+
+    /// Waits for the next event, and returns the attempt's input, if there is one. Clears `ready` once it completes.
+    async fn next_input(
+        &self,
+        quorum: &mut Quorum<'_>,
+        row: Subject<'_>,
+        ready: &mut Option<Boxed<'_, ControlFlow<()>>>,
+    ) -> Option<Input<Row>> {
+        let event = match ready.take() {
+            None => quorum.next(&|| row.key.clone()).await,
+            Some(mut pending) => tokio::select! {
+                biased;
+                flow = &mut pending => return flow.is_break().then_some(Input::Deadline),
+                event = quorum.hold_replies() => {
+                    *ready = Some(pending);
+                    event
+                }
+            },
+        };
+        match event {
+            Event::Reply(round, node, CallReply::Row { reply, .. }) => {
+                self.observe(&reply);
+                Some(Input::Reply(round, node, reply))
+            }
+            Event::Reply(..) => None,
+            Event::View(sets) => Some(Input::View(sets)),
+            Event::Timeout(Timeout::Stragglers) => Some(Input::Patience),
+            Event::Timeout(Timeout::Deadline) | Event::Rejected => Some(Input::Deadline),
+        }
+    }
+}
+
+/// The request to one replica. Only some replicas return the inline body for a read.
+pub(in crate::coordinator) fn request_for<V: Clone>(request: &Request<V>, needs_body: bool) -> Request<V> {
+    match matches!(request, Request::Read(Fetch::Full)) && !needs_body {
+        true => Request::Read(Fetch::Head),
+        false => request.clone(),
+    }
+}
