@@ -6,4 +6,5 @@
 pub mod blocks;
 pub mod items;
 pub mod missing;
+mod round;
 pub(crate) mod tombstones;

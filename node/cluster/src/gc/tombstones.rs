@@ -27,6 +27,7 @@ use trellis_spec::tombstone::{is_unsettled, tombstone_ballot};
 use trellis_spec::trace::PurgeDecision;
 
 use super::items;
+use super::round::Round;
 use crate::common::amount::Amount;
 use crate::common::keyspace::{CellsError, PartitionEpoch};
 use crate::coordinator::quorum::poll::Replies;
@@ -118,12 +119,11 @@ impl TombstoneGc {
     pub async fn round(&mut self) -> PurgeCounts {
         self.counts = PurgeCounts::default();
         let coordinator = self.coordinator.clone();
-        let (workers, env) = (&coordinator.replica.repairs().workers, &coordinator.env);
-        if !coordinator.may_expire(Worker::TombstoneGc).await {
+        let Some(round) = Round::if_clock_is_trusted(&coordinator, Worker::TombstoneGc).await else {
             return self.counts;
-        }
+        };
         let partitions = self.coordinator.replica.partitions_of_rows();
-        workers.begin(env, Worker::TombstoneGc, partitions.len() as u64);
+        round.begin(partitions.len() as u64);
         let mut waiting = 0_u64;
         for partition in partitions.into_iter().take_while(|_| coordinator.allows_deletion()) {
             let before_ms = self.until_us(partition) / 1000;
@@ -135,30 +135,23 @@ impl TombstoneGc {
                 Ok(Remaining::Something) => waiting += 1,
                 Err(error) => {
                     tracing::warn!(?partition, %error, "cannot scan a partition for old tombstones");
-                    workers.failed(env, Worker::TombstoneGc, &error);
+                    round.report_error(&error);
                     waiting += 1;
                 }
             }
-            workers.step(Worker::TombstoneGc);
+            round.step();
         }
-        let rows = self.counts.tombstones;
-        workers.did(
-            Worker::TombstoneGc,
-            Amount {
-                rows,
-                ..Amount::default()
-            },
-        );
-        match waiting {
-            0 => workers.end(env, Worker::TombstoneGc),
-            _ => {
-                let why = format!(
-                    "cannot purge tombstones in {waiting} partitions: a replica does not respond, or a layout change \
-                     is in progress"
-                );
-                workers.pause(env, Worker::TombstoneGc, why);
-            }
-        }
+        let purged = Amount {
+            rows: self.counts.tombstones,
+            ..Amount::default()
+        };
+        let blocked_by = (waiting > 0).then(|| {
+            format!(
+                "cannot purge tombstones in {waiting} partitions: a replica does not respond, or a layout change is \
+                 in progress"
+            )
+        });
+        round.finish(purged, blocked_by);
         self.counts
     }
 

@@ -37,6 +37,7 @@ use trellis_spec::register::{Cell, Fetch, OpId};
 use trellis_spec::row::{Address, BlockReference, Row, VersionId, bucket_of};
 
 use super::missing::record_before_drop;
+use super::round::Round;
 use crate::blocks::block_store::{BlockStore, BlockStoreError, DeleteOutcome};
 use crate::blocks::references::MarkedBlock;
 use crate::common::amount::Amount;
@@ -138,22 +139,21 @@ impl Collector {
         let before = std::mem::take(&mut self.collected);
         self.known.clear();
         let coordinator = self.coordinator.clone();
-        let (workers, env) = (&coordinator.replica.repairs().workers, &coordinator.env);
-        if !coordinator.may_expire(Worker::Collector).await || !coordinator.allows_deletion() {
+        let round = Round::if_clock_is_trusted(&coordinator, Worker::Collector).await;
+        let Some(round) = round.filter(|_| coordinator.allows_deletion()) else {
             return self.collected;
-        }
-        workers.begin(env, Worker::Collector, 0);
-        let started = env.clock.monotonic();
+        };
+        round.begin(0);
+        let started = coordinator.env.clock.monotonic();
         if self.block_store().is_low_on_space() {
             self.speed = Speed::Urgent;
         }
         if let Err(error) = self.walk_all().await {
             tracing::warn!(%error, "garbage collection round failed");
-            workers.failed(env, Worker::Collector, &error);
+            round.report_error(&error);
         }
-        workers.did(Worker::Collector, self.collected.into());
-        workers.end(env, Worker::Collector);
-        self.took = env.clock.monotonic().saturating_sub(started);
+        round.finish(self.collected.into(), None);
+        self.took = coordinator.env.clock.monotonic().saturating_sub(started);
         let is_low_on_space = self.block_store().is_low_on_space();
         self.speed = self.speed.next(is_low_on_space, before, self.collected);
         self.collected
