@@ -1,10 +1,12 @@
-//! The commit path: every write to the row of an object goes through [`Committer::commit`], and every new version of a
-//! versioned bucket through [`Committer::add_version`].
+//! The commit path: every write to the row of an object, and every new version of a versioned bucket, goes through
+//! [`Committer::commit`].
 //!
 //! A commit obtains a permit for its encryption key, records its event notification, proposes the row, and releases the
 //! event once the row is written. The write of the row is the moment at which the change takes effect.
 
-pub(crate) mod version;
+mod version;
+
+pub(crate) use version::VersionMode;
 
 use std::sync::Arc;
 
@@ -21,6 +23,8 @@ use trellis_spec::local::Token;
 use trellis_spec::register::{Accepted, Content, OpId, WriteMode};
 use trellis_spec::row::{Address, Condition, Guard, Match, ObjectChange, Row, Swap};
 use trellis_spec::stamp::{Incarnation, Stamp};
+use trellis_spec::version::VersionId;
+use trellis_spec::version::lock::Lock;
 
 use crate::buckets::Buckets;
 use crate::buckets::gate::BucketStatus;
@@ -32,7 +36,9 @@ use crate::encryption::intents::Permit;
 use crate::encryption::keyring::EncryptionKeys;
 use crate::events::Notifier;
 use crate::versions::Versions;
+use crate::versions::convert::client_id;
 use crate::write_failed;
+use version::{detach_lock, object_id};
 
 /// Writes the rows of objects.
 pub(crate) struct Committer {
@@ -44,7 +50,7 @@ pub(crate) struct Committer {
     pub versions: Arc<Versions>,
 }
 
-/// A change to the row of an object.
+/// A change to an object.
 pub(crate) struct Commit<'a> {
     pub bucket: &'a BucketInfo,
     pub key: &'a ObjectKey,
@@ -55,7 +61,6 @@ pub(crate) struct Commit<'a> {
 }
 
 /// How a commit is ordered against other writes to the row.
-#[derive(Clone, Copy)]
 pub(crate) enum CommitMode<'a> {
     /// Under a new stamp, no later than `until_us`, if the client's condition holds.
     Request {
@@ -68,15 +73,23 @@ pub(crate) enum CommitMode<'a> {
     /// Only if the row is still the one that the operation `current` wrote. The content must keep the version or delete
     /// it.
     Replace { current: OpId },
+    /// As a new version of a versioned key, or as its null version while versioning is suspended. The content is a
+    /// [`Row::Object`] with the requested lock in its headers, or a tombstone for a delete marker.
+    Version(VersionMode),
 }
 
 /// The decision on a commit.
 pub(crate) enum CommitResult {
-    /// The row was written. A retry of a conditional operation gets the row that its first attempt wrote.
-    Done(Option<Accepted<Row>>),
+    /// The change has taken effect.
+    Done {
+        /// The ID of the version, for [`CommitMode::Version`].
+        version: Option<VersionId>,
+        /// The row of a conditional write without versioning. A retry gets the row that its first attempt wrote.
+        row: Option<Accepted<Row>>,
+    },
     /// The condition failed on an object with this ETag, or on a missing object.
     Rejected(Option<Etag>),
-    /// The gates rejected the write, because versioning has been enabled.
+    /// The gates rejected the write, because versioning has been enabled. This never applies to a version.
     Versioned,
 }
 
@@ -101,32 +114,32 @@ impl Outcome {
 /// A decision, with the stamp of the row if it was written.
 type Decision = (CommitResult, Option<Stamp>);
 
+/// A write to the row of an object in a bucket without versioning.
+struct RowWrite<'a> {
+    bucket: &'a BucketInfo,
+    target: Target,
+    op: OpId,
+    content: Content<Row>,
+}
+
 impl Committer {
-    /// Writes the row of an object. An error means that nothing was proposed.
+    /// Writes the row of an object, or adds a version. An error means that nothing was proposed.
     #[boxed]
     pub(crate) async fn commit<'a>(&'a self, commit: Commit<'a>) -> Result<Outcome, StoreError> {
         let Commit {
             bucket,
             key,
             op,
+            mut content,
             cause,
             mode,
-            ..
         } = commit;
         require_writable(&self.coordinator, bucket).await?;
-        let target = BucketIndex::of(bucket).object(key);
-        let permit = match mode {
-            CommitMode::Request { until_us, .. }
-            | CommitMode::Claimed {
-                stamp: Stamp { time: until_us, .. },
-                ..
-            } => {
-                let row = || target.address.clone();
-                self.encryption_keys.permit(row, &commit.content, until_us).await?
-            }
-            // A replacement encrypts nothing new.
-            CommitMode::Replace { .. } => Permit::without_intent(u64::MAX),
+        let lock = match matches!(mode, CommitMode::Version(_)) {
+            true => detach_lock(&mut content),
+            false => Lock::default(),
         };
+        let permit = self.permit(bucket, key, &content, &mode).await?;
         let incarnation = self.coordinator.incarnation();
         let first = match mode {
             CommitMode::Request { .. } => {
@@ -136,28 +149,71 @@ impl Committer {
             // The stamp is far ahead of this node's clock, and the intent does not cover it.
             CommitMode::Claimed { stamp, .. } if permit.until_us < stamp.time => return Err(StoreError::SlowDown),
             CommitMode::Claimed { first, .. } => first,
-            CommitMode::Replace { .. } => Stamp::ZERO,
+            CommitMode::Version(_) if cause.is_from_client() => {
+                self.coordinator.note_operation();
+                Stamp::ZERO
+            }
+            CommitMode::Replace { .. } | CommitMode::Version(_) => Stamp::ZERO,
         };
-        let mut event = self.notifier.record(bucket, key, op, &commit.content, cause).await?;
+        let mut event = self.notifier.record(bucket, key, op, &content, cause).await?;
+        let row = |content| RowWrite {
+            bucket,
+            target: BucketIndex::of(bucket).object(key),
+            op,
+            content,
+        };
         let decided = match mode {
             CommitMode::Request { condition, .. } => {
-                let started = (incarnation, first);
-                self.write_request(&commit, &target, condition, permit.until_us, started)
+                self.write_request(&row(content), condition, permit.until_us, (incarnation, first))
                     .await
             }
-            CommitMode::Claimed { stamp, .. } => self.write_claimed(&commit, &target, stamp, first).await,
+            CommitMode::Claimed { stamp, .. } => self.write_claimed(&row(content), stamp, first).await,
             CommitMode::Replace { current } => {
-                let swapped = self.swap(&commit, &target, Guard::MadeBy(current), permit.until_us);
-                swapped.await.map_err(write_failed)
+                let swapped = self.swap(&row(content), Guard::MadeBy(current), permit.until_us).await;
+                swapped.map_err(write_failed)
+            }
+            CommitMode::Version(mode) => {
+                self.write_version((bucket, key), op, (content, lock), mode, &permit)
+                    .await
             }
         };
         permit.finish(&decided);
-        if let Ok((_, Some(stamp))) = decided {
-            std::mem::replace(&mut event, ChangeGuard::none()).made(stamp);
-            self.announce(bucket, &target.address, stamp);
+        if let Ok((CommitResult::Done { version, .. }, Some(stamp))) = decided {
+            let made = std::mem::replace(&mut event, ChangeGuard::none());
+            match version {
+                Some(id) => made.for_version(client_id(id)).made(stamp),
+                None => made.made(stamp),
+            }
         }
         let result = decided.map(|(committed, _)| committed);
         Ok(Outcome { result, event })
+    }
+
+    /// Obtains permission to use the encryption key of `content`.
+    async fn permit(
+        &self,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        content: &Content<Row>,
+        mode: &CommitMode<'_>,
+    ) -> Result<Permit, StoreError> {
+        let until_us = match mode {
+            CommitMode::Request { until_us, .. } | CommitMode::Version(VersionMode { until_us, .. }) => *until_us,
+            CommitMode::Claimed { stamp, .. } => stamp.time,
+            // A replacement encrypts nothing new.
+            CommitMode::Replace { .. } => return Ok(Permit::without_intent(u64::MAX)),
+        };
+        let row = || match matches!(mode, CommitMode::Version(_)) {
+            true => BucketIndex::of(bucket).versioned(key).attempt_log(object_id(content)),
+            false => BucketIndex::of(bucket).object(key).address,
+        };
+        self.encryption_keys.permit(row, content, until_us).await
+    }
+
+    /// Announces a row that a majority has accepted under `stamp`, and returns the decision.
+    fn written(&self, write: &RowWrite<'_>, stamp: Stamp, row: Option<Accepted<Row>>) -> Decision {
+        self.announce(write.bucket, &write.target.address, stamp);
+        (CommitResult::Done { version: None, row }, Some(stamp))
     }
 
     /// In a bucket with local reads, confirms a row that a majority has accepted, and gives the client its token.
@@ -181,8 +237,7 @@ impl Committer {
     /// `first`.
     async fn write_request(
         &self,
-        commit: &Commit<'_>,
-        target: &Target,
+        write: &RowWrite<'_>,
         wanted: &WriteCondition,
         until_us: u64,
         (incarnation, first): (Incarnation, Stamp),
@@ -192,23 +247,26 @@ impl Committer {
             let tried = if wanted.is_none() {
                 let written = self
                     .coordinator
-                    .write(target, commit.op, commit.content.clone(), until_us);
-                written.await.map(|stamp| (CommitResult::Done(None), Some(stamp)))
+                    .write(&write.target, write.op, write.content.clone(), until_us);
+                written.await.map(|stamp| self.written(write, stamp, None))
             } else {
                 let guard = Guard::Object(condition(&self.etags, wanted));
-                self.swap(commit, target, guard, until_us).await
+                self.swap(write, guard, until_us).await
             };
             match tried {
                 Ok(decided) => return Ok(decided),
-                Err(ClusterError::Gated) => match self.buckets.resolve_closed_gate(commit.bucket).await? {
+                Err(ClusterError::Gated) => match self.buckets.resolve_closed_gate(write.bucket).await? {
                     // The stamps of the new incarnation may be lower than `first`.
                     BucketStatus::Deleted if self.coordinator.incarnation() != incarnation => {
                         return Err(StoreError::OutcomeUnknown);
                     }
                     BucketStatus::Deleted => {
-                        return Err(self.buckets.deleted_write_error(commit.bucket, target, first).await);
+                        return Err(self
+                            .buckets
+                            .deleted_write_error(write.bucket, &write.target, first)
+                            .await);
                     }
-                    BucketStatus::Active if self.buckets.versioning(commit.bucket).await?.is_some() => {
+                    BucketStatus::Active if self.buckets.versioning(write.bucket).await?.is_some() => {
                         return Ok((CommitResult::Versioned, None));
                     }
                     // A conditional write that may have proposed is not evaluated again.
@@ -230,42 +288,30 @@ impl Committer {
         Err(StoreError::OutcomeUnknown)
     }
 
-    async fn write_claimed(
-        &self,
-        commit: &Commit<'_>,
-        target: &Target,
-        stamp: Stamp,
-        first: Stamp,
-    ) -> Result<Decision, StoreError> {
+    async fn write_claimed(&self, write: &RowWrite<'_>, stamp: Stamp, first: Stamp) -> Result<Decision, StoreError> {
         let written = self
             .coordinator
-            .write_under(target, commit.op, commit.content.clone(), stamp);
+            .write_under(&write.target, write.op, write.content.clone(), stamp);
         match written.await {
-            Ok(stamp) => Ok((CommitResult::Done(None), Some(stamp))),
-            Err(ClusterError::Gated) => match self.buckets.resolve_closed_gate(commit.bucket).await? {
-                BucketStatus::Deleted => Err(self.buckets.deleted_write_error(commit.bucket, target, first).await),
+            Ok(stamp) => Ok(self.written(write, stamp, None)),
+            Err(ClusterError::Gated) => match self.buckets.resolve_closed_gate(write.bucket).await? {
+                BucketStatus::Deleted => Err(self
+                    .buckets
+                    .deleted_write_error(write.bucket, &write.target, first)
+                    .await),
                 BucketStatus::Active => Err(StoreError::OutcomeUnknown),
             },
             Err(error) => Err(write_failed(error)),
         }
     }
 
-    async fn swap(
-        &self,
-        commit: &Commit<'_>,
-        target: &Target,
-        guard: Guard,
-        until_us: u64,
-    ) -> Result<Decision, ClusterError> {
-        let content = commit.content.clone();
+    async fn swap(&self, write: &RowWrite<'_>, guard: Guard, until_us: u64) -> Result<Decision, ClusterError> {
+        let content = write.content.clone();
         let swapped = self
             .coordinator
-            .swap(target, commit.op, Swap { guard, content }, until_us);
+            .swap(&write.target, write.op, Swap { guard, content }, until_us);
         Ok(match swapped.await? {
-            Swapped::Written(accepted) => {
-                let stamp = accepted.ballot;
-                (CommitResult::Done(Some(accepted)), Some(stamp))
-            }
+            Swapped::Written(accepted) => self.written(write, accepted.ballot, Some(accepted)),
             Swapped::Refused(current) => {
                 let etag = current.and_then(|current| etag(&self.etags, &current));
                 (CommitResult::Rejected(etag), None)

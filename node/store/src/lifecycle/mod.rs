@@ -240,7 +240,7 @@ impl LifecycleWorker {
             mode: CommitMode::Replace { current },
         };
         let committed = self.committer.commit(commit).await.and_then(Outcome::finish);
-        let applied = committed.map(|committed| matches!(committed, CommitResult::Done(_)));
+        let applied = committed.map(|committed| matches!(committed, CommitResult::Done { .. }));
         self.record(applied, cause == ChangeCause::Transition)
     }
 

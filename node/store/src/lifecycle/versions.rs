@@ -15,14 +15,14 @@ use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::ObjectKey;
 use trellis_s3api::settings::lifecycle::Action;
-use trellis_spec::register::Fetch;
+use trellis_spec::register::{Content, Fetch};
 use trellis_spec::row::{Object, ObjectChange};
 use trellis_spec::version::lock::Bypass;
 use trellis_spec::version::{Version, Window};
 
 use super::rules::History;
 use super::{LifecycleWorker, STEP_ROWS};
-use crate::commit::version::{AddResult, VersionCommit};
+use crate::commit::{Commit, CommitMode, CommitResult, Outcome, VersionMode};
 use crate::common::cause::ChangeCause;
 use crate::common::support::CoordinatorExt;
 use crate::object::attributes::STORAGE_CLASS;
@@ -102,18 +102,16 @@ impl LifecycleWorker {
         };
         let applied = match action {
             Action::Expire => {
-                let commit = VersionCommit {
+                let commit = Commit {
                     bucket,
                     key,
                     op: self.coordinator.fresh_op(),
-                    object: None,
+                    content: Content::Tombstone,
                     cause: ChangeCause::ExpireWithMarker,
-                    condition: Some(unchanged),
-                    logs: Vec::new(),
-                    until_us: u64::MAX,
+                    mode: CommitMode::Version(VersionMode::marker(Some(unchanged))),
                 };
-                let added = self.committer.add_version(commit).await;
-                added.map(|added| matches!(added, AddResult::Version(_)))
+                let added = self.committer.commit(commit).await.and_then(Outcome::finish);
+                added.map(|added| matches!(added, CommitResult::Done { .. }))
             }
             Action::DeleteVersion => {
                 let deletion = VersionDeletion {

@@ -15,8 +15,7 @@ use trellis_spec::version::lock::Bypass;
 use trellis_spec::version::{Version, VersionId};
 
 use super::Objects;
-use crate::commit::version::{AddResult, VersionCommit};
-use crate::commit::{Commit, CommitMode, CommitResult};
+use crate::commit::{Commit, CommitMode, CommitResult, VersionMode};
 use crate::common::cause::ChangeCause;
 use crate::common::ids::conditional_op;
 use crate::common::support::CoordinatorExt;
@@ -64,7 +63,7 @@ impl Objects {
         let (version, is_delete_marker) = match id {
             _ if !is_versioned => (request.version, false),
             None => (
-                Some(client_id(self.delete_current(bucket, key, op, condition).await?)),
+                self.delete_current(bucket, key, op, condition).await?.map(client_id),
                 true,
             ),
             Some(id) => {
@@ -111,7 +110,7 @@ impl Objects {
             },
         };
         match self.committer.commit(commit).await?.finish()? {
-            CommitResult::Done(_) => Ok(false),
+            CommitResult::Done { .. } => Ok(false),
             CommitResult::Rejected(current) => Ok(condition.holds(current.as_ref()).map(|()| false)?),
             CommitResult::Versioned => Ok(true),
         }
@@ -124,20 +123,19 @@ impl Objects {
         key: &ObjectKey,
         op: OpId,
         condition: &WriteCondition,
-    ) -> Result<VersionId, StoreError> {
-        let commit = VersionCommit {
+    ) -> Result<Option<VersionId>, StoreError> {
+        let commit = Commit {
             bucket,
             key,
             op,
-            object: None,
+            content: Content::Tombstone,
             cause: ChangeCause::CreateDeleteMarker,
-            condition: self.committer.version_condition(condition),
-            logs: Vec::new(),
-            until_us: u64::MAX,
+            mode: CommitMode::Version(VersionMode::marker(self.committer.version_condition(condition))),
         };
-        match self.committer.add_version(commit).await? {
-            AddResult::Version(id) => Ok(id),
-            AddResult::Rejected(current) => {
+        match self.committer.commit(commit).await?.finish()? {
+            CommitResult::Done { version, .. } => Ok(version),
+            CommitResult::Versioned => Err(StoreError::OutcomeUnknown),
+            CommitResult::Rejected(current) => {
                 condition.holds(current.as_ref())?;
                 Err(StoreError::PreconditionFailed)
             }

@@ -137,7 +137,7 @@ impl Objects {
             };
             let Outcome { result, event } = self.committer.commit(commit).await.map_err(failed)?;
             let is_uncertain = match result {
-                Ok(CommitResult::Done(_)) => return Ok(Some(changed)),
+                Ok(CommitResult::Done { .. }) => return Ok(Some(changed)),
                 Ok(CommitResult::Rejected(_) | CommitResult::Versioned) => false,
                 Err(StoreError::OutcomeUnknown) => true,
                 Err(error) => return Err(failed(error)),

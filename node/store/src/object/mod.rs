@@ -40,8 +40,7 @@ use crate::body::download::{PageReads, load_page, read_body};
 use crate::body::ingest::{Owner, StoredBody, ingest};
 use crate::buckets::Buckets;
 use crate::buckets::quota::Quotas;
-use crate::commit::version::{AddResult, VersionCommit};
-use crate::commit::{Commit, CommitMode, CommitResult, Committer};
+use crate::commit::{Commit, CommitMode, CommitResult, Committer, VersionMode};
 use crate::common::cause::ChangeCause;
 use crate::common::ids::conditional_op;
 use crate::common::index::BucketIndex;
@@ -360,9 +359,11 @@ impl Objects {
                 mode: CommitMode::Request { condition, until_us },
             };
             match self.committer.commit(commit).await?.finish()? {
-                CommitResult::Done(None) => return Ok(info),
+                CommitResult::Done { row: None, .. } => return Ok(info),
                 // The accepted row may be from an earlier attempt of the same operation, with the same content.
-                CommitResult::Done(Some(accepted)) => {
+                CommitResult::Done {
+                    row: Some(accepted), ..
+                } => {
                     return Ok(live_object(accepted).map_or(info, |object| self.envelopes.describe(&object, &[])));
                 }
                 CommitResult::Rejected(current) => return Err(condition_error(current)),
@@ -376,19 +377,22 @@ impl Objects {
         let shared = destination
             .shares_body_of
             .map(|source| (object.body_owner(), LogUse::Shared(source)));
-        let commit = VersionCommit {
+        let commit = Commit {
             bucket,
             key,
             op,
-            object: Some(object),
+            content: Content::Value(Row::Object(object)),
             cause,
-            condition: self.committer.version_condition(condition),
-            logs: own.into_iter().chain(shared).collect(),
-            until_us: owner.until_us,
+            mode: CommitMode::Version(VersionMode {
+                condition: self.committer.version_condition(condition),
+                logs: own.into_iter().chain(shared).collect(),
+                until_us: owner.until_us,
+            }),
         };
-        match self.committer.add_version(commit).await? {
-            AddResult::Version(id) => Ok(with_version(info, Some((id, Lock::default())))),
-            AddResult::Rejected(current) => Err(condition_error(current)),
+        match self.committer.commit(commit).await?.finish()? {
+            CommitResult::Done { version, .. } => Ok(with_version(info, version.map(|id| (id, Lock::default())))),
+            CommitResult::Versioned => Err(StoreError::OutcomeUnknown),
+            CommitResult::Rejected(current) => Err(condition_error(current)),
         }
     }
 

@@ -39,7 +39,6 @@ use crate::body::download::PageReads;
 use crate::body::ingest::write_pages;
 use crate::body::parts::{StoredPart, stored_parts};
 use crate::buckets::quota::QuotaPermit;
-use crate::commit::version::AddResult;
 use crate::commit::{Commit, CommitMode, CommitResult};
 use crate::common::cause::ChangeCause;
 use crate::common::ids::upload_id;
@@ -372,20 +371,17 @@ impl Uploads {
         let (upload, completion) = (&plan.upload, &plan.completion);
         let mut version = None;
         let written = async {
-            if upload.row.is_versioned() {
-                match Box::pin(self.add_completed_version(bucket, key, completion, condition)).await? {
-                    AddResult::Version(id) => version = Some(id),
-                    AddResult::Rejected(current) => return Err(CompletionError::Rejected(current)),
+            let committed = match upload.row.is_versioned() {
+                true => Box::pin(self.add_completed_version(bucket, key, completion, condition)).await?,
+                false => {
+                    self.write_claimed(bucket, key, completion, first_stamp, condition)
+                        .await?
                 }
-            } else {
-                match self
-                    .write_claimed(bucket, key, completion, first_stamp, condition)
-                    .await?
-                {
-                    CommitResult::Done(_) => {}
-                    CommitResult::Rejected(current) => return Err(CompletionError::Rejected(current)),
-                    CommitResult::Versioned => return Err(CompletionError::Failed(StoreError::OutcomeUnknown)),
-                }
+            };
+            match committed {
+                CommitResult::Done { version: added, .. } => version = added,
+                CommitResult::Rejected(current) => return Err(CompletionError::Rejected(current)),
+                CommitResult::Versioned => return Err(CompletionError::Failed(StoreError::OutcomeUnknown)),
             }
             Ok(upload.swap_to_state(UploadState::Completed(completion.clone())))
         };

@@ -11,12 +11,12 @@ use trellis_s3api::error::StoreError;
 use trellis_s3api::object::ObjectKey;
 use trellis_s3api::object::condition::WriteCondition;
 use trellis_spec::block::Finding;
-use trellis_spec::register::{Accepted, Fetch};
+use trellis_spec::register::{Accepted, Content, Fetch};
 use trellis_spec::row::{self, Address, Completion, Row};
 use trellis_spec::version::VersionId;
 
 use super::{FenceOutcome, Uploads};
-use crate::commit::version::{AddResult, VersionCommit};
+use crate::commit::{Commit, CommitMode, CommitResult, VersionMode};
 use crate::common::cause::ChangeCause;
 use crate::common::index::BucketIndex;
 use crate::read_failed;
@@ -37,7 +37,7 @@ impl Uploads {
         key: &ObjectKey,
         completion: &Completion,
         condition: &WriteCondition,
-    ) -> Result<AddResult, StoreError> {
+    ) -> Result<CommitResult, StoreError> {
         let object = completion.object.version;
         // A later request acknowledges any attempt that it finds stored, even a rejected one. Reading the current
         // version advances this node's clock, so that no attempt is older than a version that was acknowledged before
@@ -45,20 +45,25 @@ impl Uploads {
         let current = self.committer.versions.run(bucket, key, KeyCommand::Get(Fetch::Head));
         let (earlier, _) = try_join(self.earlier_attempts(bucket, key, object), current).await?;
         let log = match earlier {
-            EarlierAttempts::Stored(id) => return Ok(AddResult::Version(id)),
+            EarlierAttempts::Stored(id) => {
+                let (version, row) = (Some(id), None);
+                return Ok(CommitResult::Done { version, row });
+            }
             EarlierAttempts::Void(log) => log,
         };
-        let commit = VersionCommit {
+        let commit = Commit {
             bucket,
             key,
             op: completion.op,
-            object: Some(completion.object.clone()),
+            content: Content::Value(Row::Object(completion.object.clone())),
             cause: ChangeCause::CompleteUpload,
-            condition: self.committer.version_condition(condition),
-            logs: vec![(object, LogUse::Exclusive(log))],
-            until_us: completion.until,
+            mode: CommitMode::Version(VersionMode {
+                condition: self.committer.version_condition(condition),
+                logs: vec![(object, LogUse::Exclusive(log))],
+                until_us: completion.until,
+            }),
         };
-        self.committer.add_version(commit).await
+        self.committer.commit(commit).await?.finish()
     }
 
     pub(super) async fn earlier_attempts(
