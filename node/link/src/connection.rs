@@ -23,7 +23,7 @@ use crate::frame::{Batch, Frame, HEADER_BYTES, Header, Violation};
 use crate::handshake::Stream;
 use crate::limits::{ServingPermit, Timing, Window};
 use crate::queue::{Queue, Sent, Share};
-use crate::traffic::Meters;
+use crate::traffic::{MEASURED_MIN_BYTES, Meters};
 use crate::{Lane, SINCE_FRAGMENTS};
 use delivery::{Deliveries, Written};
 pub(crate) use heartbeat::{IDLE_INTERVAL, Idling, Side};
@@ -269,7 +269,8 @@ impl Connection {
     }
 
     async fn write_batch(&self, writer: &mut WriteHalf<Stream>, mut batch: Batch) -> io::Result<()> {
-        let is_measured = self.lane == Lane::Bulk && batch.long_bytes > 0;
+        let bytes = batch.len();
+        let is_measured = self.lane == Lane::Bulk && bytes >= MEASURED_MIN_BYTES;
         let started_at = is_measured.then(|| self.env.clock.monotonic());
         let own_call = self.own_call(batch.has_messages);
         while batch.has_remaining() {
@@ -280,7 +281,7 @@ impl Connection {
         }
         writer.flush().await?;
         if let Some(started_at) = started_at {
-            let (bytes, ping) = (batch.long_bytes, self.now_us());
+            let ping = self.now_us();
             self.deliveries().push(Written {
                 bytes,
                 started_at,

@@ -202,8 +202,6 @@ pub struct Batch {
     bytes: usize,
     /// Whether the batch has any part of a request or reply.
     pub has_messages: bool,
-    /// The bytes that belong to long messages.
-    pub long_bytes: usize,
 }
 
 impl Batch {

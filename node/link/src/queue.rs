@@ -81,7 +81,6 @@ impl Pending {
                 None => batch.push(frame),
             }
         }
-        batch.long_bytes = batch.len() - start;
     }
 }
 

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use crate::Lane;
 
+/// The time that a shorter transfer takes depends on latency, and is not measured.
+pub(crate) const MEASURED_MIN_BYTES: usize = 16 << 10;
 /// A rate is reported once it is based on this many bytes.
 const SAMPLE_MIN_BYTES: u64 = 256 << 10;
 /// Older samples lose half their weight whenever the samples cover more than this much time.

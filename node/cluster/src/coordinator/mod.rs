@@ -10,6 +10,7 @@ mod compat;
 mod date;
 pub(crate) mod fetching;
 pub mod items;
+pub(crate) mod placing;
 pub(crate) mod quorum;
 pub(crate) mod ranges;
 mod recovery;
@@ -22,7 +23,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use trellis_env::seeded::{NodeFlaw, lacks};
 use trellis_env::{Boxed, Env};
 use trellis_link::{Lane, Network, PeerId};
@@ -40,6 +41,7 @@ use crate::replica::{Payload, Replica, ReplyWithBody};
 use fetching::Scheduler;
 use items::Dots;
 use items::listeners::Listeners;
+use placing::Uplink;
 use quorum::calls::Calls;
 pub use quorum::driver::AttemptResult;
 pub use quorum::retry::Contention;
@@ -60,6 +62,8 @@ pub struct Coordinator {
     linger_memory: Arc<Semaphore>,
     /// Assigns fetches to their sources.
     pub(crate) scheduler: Scheduler,
+    /// Paces and routes the blocks of uploads.
+    pub uplink: Uplink,
     pub replica: Arc<Replica>,
     pub calls: Calls,
     pub shard_maps: ShardMaps,
@@ -80,6 +84,7 @@ impl Coordinator {
         let memory = |bytes: usize| Arc::new(Semaphore::new(bytes >> 10));
         let upload_memory = memory(limits.blocks_in_flight_bytes);
         let (download_memory, linger_memory) = (memory(limits.download_ahead_bytes), memory(limits.linger_bytes));
+        replica.network.get_or_init(|| Arc::downgrade(&network));
         let calls = Calls::new(env.clone(), &limits, replica.clone(), network);
         let throttle = Throttle::new(env.clone(), &limits, replica.clone());
         let recovery = Arc::new(RecoveryState::open(replica.layouts().clone()));
@@ -87,6 +92,7 @@ impl Coordinator {
             shard_maps: ShardMaps::new(recovery.clone()),
             recovery,
             scheduler: Scheduler::new(env.clone(), limits.block_bytes),
+            uplink: Uplink::default(),
             dots: Dots::default(),
             listeners: Listeners::new(calls.clone(), limits.request_deadline_ms),
             env,
@@ -117,6 +123,12 @@ impl Coordinator {
     fn deadline(&self) -> Boxed<'static, ()> {
         let limit = Duration::from_millis(self.limits.request_deadline_ms);
         self.env.clock.sleep(limit)
+    }
+
+    /// Like [`Self::deadline`], but later while the slow links to the replicas are busy.
+    fn deadline_at(&self, place: &Place) -> Boxed<'static, ()> {
+        let limit = Duration::from_millis(self.limits.request_deadline_ms);
+        self.calls.request_deadline(place, limit)
     }
 
     /// The recipients of a request, nearest first, and how many of them must return the inline body for a read. One
@@ -161,13 +173,10 @@ impl Coordinator {
         bytes: usize,
         mut on_reply: impl FnMut(T) + Send + 'static,
     ) {
-        // Even a small message needs a task and timers.
-        const MIN_BYTES: usize = 32 << 10;
-        let kib = u32::try_from(bytes.max(MIN_BYTES) >> 10).unwrap_or(u32::MAX);
         if calls.is_empty() {
             return;
         }
-        let Ok(permit) = self.linger_memory.clone().try_acquire_many_owned(kib) else {
+        let Some(permit) = self.reserve_linger_memory(bytes) else {
             return;
         };
         let env = self.env.clone();
@@ -181,6 +190,13 @@ impl Coordinator {
             drop(permit);
         };
         self.env.spawner.spawn("linger", Box::pin(task));
+    }
+
+    fn reserve_linger_memory(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        // Even a small message needs a task and timers.
+        const MIN_BYTES: usize = 32 << 10;
+        let kib = u32::try_from(bytes.max(MIN_BYTES) >> 10).unwrap_or(u32::MAX);
+        self.linger_memory.clone().try_acquire_many_owned(kib).ok()
     }
 
     /// Throttles background work in favour of clients: sleeps for the time that `steps` steps may take at the current

@@ -27,6 +27,8 @@ pub enum Inquiry {
     Condition,
     /// A notification that the node has missed writes to these partitions, and must repair them.
     Missed(Vec<Partition>),
+    /// A request to notify another node of missed writes, because the sender cannot reach it.
+    MissedBy(NodeId, Vec<Partition>),
     /// A query for the references to lost blocks, from this index on, which has a separate reply ([`super::lost`]).
     Lost(u64),
     /// A query for the node's traffic history, which has a separate reply ([`super::traffic`]).
@@ -99,11 +101,19 @@ impl StatusServer<'_> {
             Inquiry::Lost(from) => self.lost_page(from),
             Inquiry::MissingKeys(after) => self.missing_keys_page(after.as_ref()),
             Inquiry::Traffic => self.traffic_reply(),
-            Inquiry::Condition | Inquiry::Missed(_) => encode_status(&self.handle_inquiry(inquiry).await),
+            Inquiry::Condition | Inquiry::Missed(_) | Inquiry::MissedBy(..) => {
+                encode_status(&self.handle_inquiry(inquiry).await)
+            }
         }
     }
 
     async fn handle_inquiry(&self, inquiry: Inquiry) -> Condition {
+        if let Inquiry::MissedBy(node, partitions) = &inquiry {
+            let (misses, now_us) = (&self.replica.repairs().misses, self.replica.env.clock.wall_us());
+            for partition in partitions {
+                misses.record_forwarded(*node, *partition, now_us);
+            }
+        }
         if let Inquiry::Missed(partitions) = inquiry {
             self.replica.repairs().missed(&partitions);
         }

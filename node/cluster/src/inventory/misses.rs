@@ -48,6 +48,8 @@ struct Missed {
     /// The time of the write, in microseconds by this node's clock.
     at_us: u64,
     notification: Notification,
+    /// Whether another node has been asked to notify the replica, or has asked this one.
+    is_forwarded: bool,
 }
 
 /// Whether the node has been notified of the missed write.
@@ -63,14 +65,27 @@ enum Notification {
 impl Misses {
     /// Records that a node missed a write.
     pub(crate) fn record(&self, node: NodeId, partition: Partition, why: Miss, at_us: u64) {
+        self.insert(node, partition, why, at_us, false);
+    }
+
+    /// Records a missed write that another node coordinated, and cannot report itself.
+    pub(crate) fn record_forwarded(&self, node: NodeId, partition: Partition, at_us: u64) {
+        self.insert(node, partition, Miss::Unreached, at_us, true);
+    }
+
+    fn insert(&self, node: NodeId, partition: Partition, why: Miss, at_us: u64, is_forwarded: bool) {
         {
             let mut table = self.table();
+            // This node's own record has the more precise reason.
+            let known = table.missed.get(&(node, partition)).filter(|_| is_forwarded);
+            let why = known.map_or(why, |known| known.why);
             let (recorded, notification) = (table.next(), Notification::Pending);
             let missed = Missed {
                 why,
                 recorded,
                 at_us,
                 notification,
+                is_forwarded,
             };
             table.missed.insert((node, partition), missed);
         }
@@ -87,6 +102,27 @@ impl Misses {
             }
         }
         (pending, table.moment)
+    }
+
+    /// The partitions of which a node must be notified, and that no other node has been asked to report.
+    pub(crate) fn unforwarded(&self, node: NodeId) -> Vec<Partition> {
+        let table = self.table();
+        let is_due = |missed: &Missed| missed.notification == Notification::Pending && !missed.is_forwarded;
+        let due = table
+            .missed
+            .iter()
+            .filter(|((of, _), missed)| *of == node && is_due(missed));
+        due.map(|((_, partition), _)| *partition).collect()
+    }
+
+    /// Records that another node will notify `node` of its misses in these partitions up to the logical time `until`.
+    pub(crate) fn record_forwarding(&self, node: NodeId, partitions: &[Partition], until: u64) {
+        let mut table = self.table();
+        for partition in partitions {
+            if let Some(missed) = table.missed.get_mut(&(node, *partition)) {
+                missed.is_forwarded |= missed.recorded <= until;
+            }
+        }
     }
 
     /// Records that a node was notified of its misses up to the logical time `until`, or does not support

@@ -13,8 +13,7 @@ use super::fencing::{ReplicaError, RequestContext};
 use super::{Replica, ReplyWithBody};
 
 impl Replica {
-    /// Stores a reference, and the block if one is given. The view is checked again afterwards: a new owner that pulled
-    /// the references meanwhile may have missed this one, so it must not be acknowledged.
+    /// Stores a reference, and the block if one is given.
     pub(super) async fn store_block(
         &self,
         at: RequestContext,
@@ -22,6 +21,17 @@ impl Replica {
         block: Option<Block>,
     ) -> Result<CallReply, ReplicaError> {
         self.enter(at)?;
+        self.store_entered(at, reference, block).await
+    }
+
+    /// Like [`Self::store_block`], for a request whose view has just been checked. The view is checked again afterwards:
+    /// a new owner that pulled the references meanwhile may have missed this one, so it must not be acknowledged.
+    pub(super) async fn store_entered(
+        &self,
+        at: RequestContext,
+        reference: BlockReference,
+        block: Option<Block>,
+    ) -> Result<CallReply, ReplicaError> {
         let reply = self.block_store.keep(at.partition, reference, block).await?;
         self.enter(at)?;
         self.durable(Position::default()).await?;

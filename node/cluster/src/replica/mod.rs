@@ -14,6 +14,7 @@ pub mod items;
 mod partitions;
 mod payload;
 mod references;
+pub(crate) mod relay;
 pub mod rows;
 mod service;
 pub mod shards;
@@ -22,12 +23,13 @@ pub(crate) mod versions;
 pub use payload::Payload;
 pub use service::ReplicaService;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use trellis_env::Env;
+use trellis_link::Network;
 use trellis_spec::gate::{Gate, GateState};
 use trellis_spec::layout::Partition;
 use trellis_spec::peer::{Call, CallReply, Envelope, Peer};
@@ -89,6 +91,8 @@ pub struct Replica {
     pub events: Option<Arc<Queue>>,
     /// The client requests that this node served recently.
     pub traffic: TrafficHistory,
+    /// The node's network, for fetching relayed blocks. The coordinator owns it.
+    pub(crate) network: OnceLock<Weak<dyn Network>>,
 }
 
 impl Replica {
@@ -120,6 +124,7 @@ impl Replica {
             disks: None,
             events: None,
             traffic: TrafficHistory::default(),
+            network: OnceLock::new(),
         };
         if let Err(error) = replica.enter_format_of_buckets() {
             tracing::warn!(%error, "cannot determine the data format that the buckets need");

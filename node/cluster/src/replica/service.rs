@@ -5,12 +5,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::Serialize;
 use trellis_env::Boxed;
-use trellis_env::tags::message::{CONDITION, EVENTS, GOSSIP, GREETING, RECALL, USAGE, WATCHES};
+use trellis_env::tags::message::{CONDITION, EVENTS, GOSSIP, GREETING, RECALL, STORE_FROM, USAGE, WATCHES};
 use trellis_link::{Message, PeerId, Service, VERSION};
 use trellis_s3api::front::note_small_request;
 use trellis_spec::compatibility::Check;
 use trellis_spec::peer::{CallReply, Envelope};
 
+use super::relay::StoreFrom;
 use super::{Payload, Replica};
 use crate::event_peers::serve_events;
 use crate::gossip::LayoutServer;
@@ -19,7 +20,7 @@ use crate::wire::{DecodeError, decode, encode, readable_format};
 
 /// Serves a request of a peer that reads formats up to `readable`. The futures of rare requests are boxed, because this
 /// one is allocated for every request.
-async fn serve_peer(replica: &Replica, from: PeerId, readable: u32, message: Message) -> Message {
+async fn serve_peer(replica: &Arc<Replica>, from: PeerId, readable: u32, message: Message) -> Message {
     // These requests establish trust, or explain its absence, so any peer may send them.
     match message.head.split_first() {
         Some((&(GREETING | RECALL), _)) => {
@@ -39,6 +40,15 @@ async fn serve_peer(replica: &Replica, from: PeerId, readable: u32, message: Mes
         Some((&EVENTS, request)) => serve_events(replica, request),
         Some((&WATCHES, request)) => match decode(request) {
             Ok(listen) => message_of(&Box::pin(replica.items().listen(listen)).await),
+            Err(error) => reject_malformed(from, &error),
+        },
+        Some((&STORE_FROM, request)) => match decode::<StoreFrom>(request) {
+            Ok(request) => {
+                let reply = Box::pin(request.serve(replica)).await;
+                // The fetch may have taken long.
+                let is_served = may_serve(replica, from, readable).await;
+                message_of(if is_served { &reply } else { &CallReply::Failed })
+            }
             Err(error) => reject_malformed(from, &error),
         },
         // A call has no separate tag, and an unknown tag fails to decode as one.

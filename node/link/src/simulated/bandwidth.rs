@@ -8,12 +8,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Path, SimulatedNetwork};
-use crate::traffic::Meters;
+use crate::traffic::{MEASURED_MIN_BYTES, Meters, Traffic};
 use crate::{Lane, LinkError, PeerId};
 
 /// A fragment takes this fraction of a second, but has at least [`FRAGMENT_MIN_BYTES`].
 const FRAGMENTS_PER_SECOND: u64 = 20;
 const FRAGMENT_MIN_BYTES: usize = 16 << 10;
+/// The send rate that a node sees on a path without a limit.
+const UNLIMITED_BYTES_PER_S: u64 = 10_000_000_000;
 
 #[derive(Default)]
 pub(super) struct Bandwidth {
@@ -78,6 +80,14 @@ impl SimulatedNetwork {
         self.meters((from, to)).sent.total_bytes()
     }
 
+    pub(super) fn traffic(&self, path: Path) -> Traffic {
+        let mut traffic = self.meters(path).traffic();
+        if self.state(|state| state.bandwidth.uplink(path).is_none()) {
+            traffic.sent.bytes_per_second = Some(UNLIMITED_BYTES_PER_S);
+        }
+        traffic
+    }
+
     pub(super) fn meters(&self, path: Path) -> Arc<Meters> {
         self.state(|state| Arc::clone(state.bandwidth.meters.entry(path).or_default()))
     }
@@ -109,7 +119,7 @@ impl SimulatedNetwork {
             if !self.state(|state| state.cuts.contains_key(&leg.path)) {
                 self.count(leg, fragment);
             }
-            if is_long && leg.lane == Lane::Bulk {
+            if bytes >= MEASURED_MIN_BYTES && leg.lane == Lane::Bulk {
                 let (from, to) = leg.path;
                 self.meters((from, to)).sent.rate().record(fragment, start, end);
                 self.meters((to, from)).received.rate().record(fragment, start, end);

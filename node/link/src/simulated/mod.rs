@@ -287,7 +287,7 @@ impl Network for Endpoint {
     }
 
     fn traffic(&self, peer: PeerId) -> Traffic {
-        self.network.meters((self.me, peer)).traffic()
+        self.network.traffic((self.me, peer))
     }
 
     fn version(&self, to: PeerId) -> u16 {

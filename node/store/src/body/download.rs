@@ -38,7 +38,7 @@ struct Segment {
 }
 
 /// Inline bytes, or a range of a block.
-enum SegmentData {
+pub(super) enum SegmentData {
     Inline(Bytes),
     BlockRange(Block, Range<u32>),
 }
@@ -61,7 +61,7 @@ struct StreamPosition {
 }
 
 impl SegmentData {
-    fn length(&self) -> u64 {
+    pub(super) fn length(&self) -> u64 {
         match self {
             SegmentData::Inline(bytes) => bytes.len() as u64,
             SegmentData::BlockRange(_, within) => within.len() as u64,
@@ -273,6 +273,15 @@ impl From<SegmentData> for Segment {
     fn from(data: SegmentData) -> Self {
         Segment { data, position: None }
     }
+}
+
+/// The stored data of `body` in `range`, in order. No block is fetched.
+pub(super) fn stored_segments(
+    coordinator: Arc<Coordinator>,
+    body: Body,
+    range: Range<u64>,
+) -> BoxStream<'static, Result<SegmentData, StoreError>> {
+    Box::pin(segments(coordinator, PageReads::Quorum, body, range).map_ok(|segment| segment.data))
 }
 
 /// The segments of `body` in `range`, in order.

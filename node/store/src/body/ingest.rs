@@ -3,14 +3,18 @@
 //! After a block has been received, it waits for a slot in the upload's window and for a permit from the node's block
 //! memory. The permit is not acquired earlier, because slow clients could then hold all of that memory. While the
 //! memory is exhausted, each upload holds one block at a time.
+//!
+//! On a slow link, the next block is read only when the previous one has been admitted to the link. The reply then
+//! follows the client's last byte closely.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::try_join_all;
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
-use trellis_cluster::{BlockError, BlockFailure, Coordinator, Target};
+use tokio::sync::{Mutex, oneshot};
+use trellis_cluster::{BlockError, BlockFailure, Coordinator, Route, Target};
 use trellis_env::boxed;
 use trellis_s3api::body::Body as Incoming;
 use trellis_s3api::checksum::Digests;
@@ -20,7 +24,7 @@ use trellis_spec::register::Content;
 use trellis_spec::row::{
     Address, Blob, Block, BlockName, BlockReference, Body, Inline, Manifest, NeededBy, Page, PageRef, Row, VersionId,
 };
-use trellis_storage::{Block as HashedBlock, Urgency};
+use trellis_storage::Urgency;
 
 use crate::common::support::CoordinatorExt;
 use crate::write_failed;
@@ -32,6 +36,9 @@ const BLOCKS_IN_PAGE: usize = 1000;
 /// The number of blocks that are hashed in parallel. An upload with a smaller window must not wait for a full batch,
 /// because it could never supply one.
 const HASH_BATCH_BLOCKS: usize = 4;
+/// The longest time for which a slow link pauses the reading of a body. Clients time out if they cannot send for a
+/// minute, and their socket accepts more data only after several blocks have been read.
+const READ_PAUSE_MAX: Duration = Duration::from_secs(15);
 
 /// The object version that the blocks of an upload belong to.
 #[derive(Clone)]
@@ -42,6 +49,18 @@ pub(crate) struct Owner {
     pub version: VersionId,
     /// The row is not proposed under a later stamp than this.
     pub(crate) until_us: u64,
+}
+
+impl Owner {
+    /// This owner's reference to a block.
+    pub(super) fn reference(&self, block: BlockName) -> BlockReference {
+        BlockReference {
+            block,
+            owner: self.row.clone(),
+            version: self.version,
+            until: self.until_us,
+        }
+    }
 }
 
 /// A stored body with its digests.
@@ -68,9 +87,16 @@ pub(crate) async fn ingest(
         });
         return Ok(StoredBody { body, digests });
     }
-    let mut upload = BlockUpload::new(coordinator.clone(), owner.clone());
+    // A chain takes an additional round trip, which only a longer body makes up for.
+    let route = if incoming.is_taken() {
+        Route::Direct
+    } else {
+        Route::Chained
+    };
+    let mut upload = BlockUpload::new(coordinator.clone(), owner.clone(), route);
     while !block.is_empty() {
-        let urgency = if incoming.is_taken() || limits.upload_window_blocks < HASH_BATCH_BLOCKS {
+        let is_batched = limits.upload_window_blocks >= HASH_BATCH_BLOCKS && !coordinator.uplink.is_slow();
+        let urgency = if incoming.is_taken() || !is_batched {
             Urgency::Now
         } else {
             Urgency::WithOthers
@@ -86,7 +112,11 @@ pub(crate) async fn ingest(
 }
 
 /// Lists the blocks in the row itself or, if there are too many, in the pages of a manifest.
-async fn list_blocks(coordinator: &Coordinator, owner: &Owner, blocks: Vec<Block>) -> Result<Body, StoreError> {
+pub(super) async fn list_blocks(
+    coordinator: &Coordinator,
+    owner: &Owner,
+    blocks: Vec<Block>,
+) -> Result<Body, StoreError> {
     if blocks.len() <= BLOCKS_IN_ROW_MAX {
         return Ok(Body::Blocks(blocks));
     }
@@ -129,17 +159,21 @@ type PendingBlock = oneshot::Receiver<Result<Stored, BlockFailure>>;
 
 /// The stored and in-flight blocks of one upload.
 struct BlockUpload {
-    coordinator: Arc<Coordinator>,
-    owner: Owner,
+    sender: Arc<BlockSender>,
     stored: Vec<Block>,
     pending: VecDeque<PendingBlock>,
 }
 
 impl BlockUpload {
-    fn new(coordinator: Arc<Coordinator>, owner: Owner) -> Self {
-        BlockUpload {
+    fn new(coordinator: Arc<Coordinator>, owner: Owner, route: Route) -> Self {
+        let sender = BlockSender {
             coordinator,
             owner,
+            route,
+            turn: Mutex::new(()),
+        };
+        BlockUpload {
+            sender: Arc::new(sender),
             stored: Vec::new(),
             pending: VecDeque::new(),
         }
@@ -148,27 +182,34 @@ impl BlockUpload {
     /// Starts storing a block. Waits while the window is full, and while there is no memory for the next block.
     #[boxed]
     async fn push(&mut self, data: Bytes, urgency: Urgency) -> Result<(), StoreError> {
-        while self.pending.len() >= self.coordinator.limits.upload_window_blocks.max(1) {
+        let coordinator = self.sender.coordinator.clone();
+        while self.pending.len() >= coordinator.limits.upload_window_blocks.max(1) {
             self.wait_for_one().await?;
         }
-        let permit = self
-            .coordinator
+        let permit = coordinator
             .reserve_block_memory(data.len())
             .await
             .map_err(block_failed)?;
-        let (coordinator, owner) = (self.coordinator.clone(), self.owner.clone());
-        let (done, pending) = oneshot::channel();
+        let sender = self.sender.clone();
+        let (mut done, pending) = oneshot::channel();
+        let (queued, admitted) = oneshot::channel();
         // A separate task hashes and sends this block while the next one is being received.
         let store = async move {
-            let stored = match coordinator.hash_block(data, urgency).await {
-                Ok(block) => store(&coordinator, owner, block, permit).await,
-                Err(error) => Err(error.into()),
+            let stored = tokio::select! {
+                biased;
+                // The upload has failed, or its client has gone.
+                () = done.closed() => return,
+                stored = sender.store(data, urgency, queued) => stored,
             };
+            drop(permit);
             let _ = done.send(stored);
         };
-        self.coordinator.env.spawner.spawn("store a block", Box::pin(store));
+        coordinator.env.spawner.spawn("store a block", Box::pin(store));
         self.pending.push_back(pending);
-        while !self.pending.is_empty() && self.coordinator.is_block_memory_full() {
+        if coordinator.uplink.is_slow() {
+            let _ = coordinator.env.timeout(READ_PAUSE_MAX, admitted).await;
+        }
+        while !self.pending.is_empty() && coordinator.is_block_memory_full() {
             self.wait_for_one().await?;
         }
         Ok(())
@@ -192,20 +233,35 @@ impl BlockUpload {
     }
 }
 
-async fn store(
-    coordinator: &Coordinator,
+/// Stores the blocks of one upload.
+struct BlockSender {
+    coordinator: Arc<Coordinator>,
     owner: Owner,
-    block: HashedBlock,
-    permit: OwnedSemaphorePermit,
-) -> Result<Stored, BlockFailure> {
-    let Owner { row, version, until_us } = owner;
-    let reference = BlockReference {
-        block: block.name(),
-        owner: row,
-        version,
-        until: until_us,
-    };
-    coordinator.store_block(reference, block, permit).await
+    route: Route,
+    /// Only one block of an upload waits for admission at a time, so that the uploads take turns.
+    turn: Mutex<()>,
+}
+
+impl BlockSender {
+    /// Stores a block. `queued` is dropped once the block no longer waits for a slow link.
+    async fn store(&self, data: Bytes, urgency: Urgency, queued: oneshot::Sender<()>) -> Result<Stored, BlockFailure> {
+        let coordinator = &self.coordinator;
+        let length = u32::try_from(data.len()).expect("blocks are at most a few MiB");
+        let block = coordinator.hash_block(data, urgency).await?;
+        let reference = self.owner.reference(block.name());
+        if coordinator.uplink.deduplicates() && self.route == Route::Chained {
+            match coordinator.refer_block(reference.clone(), length).await {
+                Err(BlockError::NeedData) => {}
+                referred => return Ok(referred?),
+            }
+        }
+        let turn = self.turn.lock().await;
+        let admission = coordinator.admit_block(&block).await;
+        drop((turn, queued));
+        coordinator
+            .store_admitted(reference, block, self.route, admission)
+            .await
+    }
 }
 
 /// Converts a failure to store or fetch a block into the error for the client.

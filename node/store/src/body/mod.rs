@@ -3,3 +3,4 @@
 pub mod download;
 pub(crate) mod ingest;
 pub mod parts;
+pub(crate) mod share;

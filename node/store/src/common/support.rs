@@ -11,6 +11,12 @@ use trellis_spec::row::{Address, Placement, Row, RowKey, VersionId, successor};
 use super::ids::bucket_id;
 use crate::{read_failed, write_failed};
 
+/// The configured minimum rate of an upload applies to links of at least this speed. On a slower link it is lower in
+/// proportion, so that the same number of uploads can share the link.
+const REFERENCE_LINK_BYTES_PER_S: u64 = 2 << 20;
+/// The minimum timeout covers an upload of this size on any supported link.
+const SMALL_UPLOAD_MAX_BYTES: u64 = 4 << 20;
+
 /// Identifiers, times and background tasks, as the store uses them.
 pub trait CoordinatorExt {
     /// A random operation ID, for an operation that is not retried under the same ID.
@@ -62,8 +68,15 @@ impl CoordinatorExt for Coordinator {
 
     fn until_us(&self, size: Option<u64>) -> u64 {
         let limits = &self.limits;
-        let slowest = limits.upload_slowest_kib_s.max(1);
-        let needed_s = size.map(|bytes| limits.upload_least_s.saturating_add((bytes >> 10) / slowest));
+        let transfer_s = |bytes: u64| {
+            let seconds = (bytes >> 10) / limits.upload_slowest_kib_s.max(1);
+            let link = (bytes > SMALL_UPLOAD_MAX_BYTES)
+                .then(|| self.calls.slowest_rate())
+                .flatten();
+            let slowdown = link.map_or(1, |rate| (REFERENCE_LINK_BYTES_PER_S / rate.max(1)).max(1));
+            seconds.saturating_mul(slowdown)
+        };
+        let needed_s = size.map(|bytes| limits.upload_least_s.saturating_add(transfer_s(bytes)));
         let valid_s = needed_s.map_or(limits.upload_valid_s, |needed| needed.min(limits.upload_valid_s));
         // Start from the latest plausible time, because other nodes' clocks, and therefore the row's stamp, may be
         // ahead.

@@ -1,22 +1,33 @@
-//! Copies an object: by adding references to its blocks if possible, and otherwise by writing its data again.
+//! Copies an object. The copy shares the blocks of its source, unless it has to be encrypted differently.
 
-use futures_util::future::try_join_all;
-use trellis_cluster::BlockError;
+use std::ops::Range;
+
 use trellis_env::boxed;
 use trellis_s3api::bucket::BucketInfo;
+use trellis_s3api::encryption::is_encrypted;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::{ObjectInfo, ObjectKey};
 use trellis_s3api::store::annotations::AnnotationDirective;
 use trellis_s3api::store::{CopyObject, Origin, PutObject, read_whole};
-use trellis_spec::row::{Block, BlockReference, Body, Object};
+use trellis_spec::row::{Body, Object};
 
 use super::annotations::CopiedAnnotations;
 use super::envelope::Sealing;
 use super::locate::ObjectRef;
 use super::{Destination, Objects, OpenObject, Writer, attributes};
-use crate::body::ingest::{Owner, block_failed};
+use crate::body::share::{StoredRange, share};
 use crate::common::cause::ChangeCause;
 use crate::common::support::{CoordinatorExt, deadline_for};
+
+impl OpenObject {
+    /// Where a range of the object is stored, unless the object is encrypted.
+    pub(crate) fn plaintext_range(&self, range: Range<u64>) -> Option<StoredRange> {
+        (self.key.is_none() && !is_encrypted(&self.row.headers)).then(|| StoredRange {
+            body: self.row.body.clone(),
+            range,
+        })
+    }
+}
 
 impl Objects {
     /// Writes an object with the bytes of `source`.
@@ -35,12 +46,7 @@ impl Objects {
         let keeps_checksum =
             copy.checksum.is_none() || copy.checksum == source_checksum.map(|sum| sum.value.algorithm());
         let mut owner = self.owner_of_new(bucket, key, Some(0)).await?;
-        owner.until_us = deadline_for(&self.coordinator, &owner.row, Some(0)).await?;
-        // The deadline of a copy that writes the bytes again.
-        let mut rewriting = Owner {
-            until_us: deadline_for(&self.coordinator, &owner.row, Some(source.row.size)).await?,
-            ..owner.clone()
-        };
+        owner.until_us = deadline_for(&self.coordinator, &owner.row, Some(source.row.size)).await?;
         let annotations = CopiedAnnotations {
             source: source.annotations.clone(),
             metadata: &copy.metadata,
@@ -48,12 +54,17 @@ impl Objects {
             other_bytes: source.row.size,
         };
         let has_annotations = copy.annotations == AnnotationDirective::Copy
-            && self.copy_annotations(&annotations, bucket, key, &mut rewriting).await?;
+            && self.copy_annotations(&annotations, bucket, key, &mut owner).await?;
         let is_verified = source.envelope.is_none() || source.stream.is_some();
-        let reused = if keeps_checksum && is_verified && source.key == copy.key {
-            self.reuse(&owner, &source.row.body).await?
-        } else {
-            None
+        // The copy of a multipart object has no parts, and therefore another ETag.
+        let is_identical = keeps_checksum && is_verified && source.key == copy.key && source.info.parts.is_empty();
+        let reused = match source.row.body.clone() {
+            _ if !is_identical => None,
+            body @ Body::Inline(_) => Some(body),
+            body @ (Body::Blocks(_) | Body::Paged(_)) => {
+                let range = 0..u64::MAX;
+                Some(share(&self.coordinator, &owner, StoredRange { body, range }).await?)
+            }
         };
         match reused {
             Some(body) => {
@@ -84,47 +95,13 @@ impl Objects {
                     metadata: copy.metadata,
                     condition: copy.condition,
                 };
+                let shared = source
+                    .plaintext_range(0..source.row.size)
+                    .filter(|_| copy.key.is_none());
                 let body = read_whole(source, copy.checksum).encrypted(copy.key.as_ref());
-                self.put(
-                    writer,
-                    bucket,
-                    key,
-                    put,
-                    body,
-                    Destination::new(rewriting, has_annotations),
-                )
-                .await
+                let destination = Destination::new(owner, has_annotations);
+                self.put(writer, bucket, key, put, (body, shared), destination).await
             }
-        }
-    }
-
-    /// Shares a body with another owner by adding references. Returns `None` if the data must be written again, which
-    /// is always the case for a body with a manifest, because pages and parts belong to a single version.
-    async fn reuse(&self, owner: &Owner, body: &Body) -> Result<Option<Body>, StoreError> {
-        match body {
-            Body::Inline(_) => Ok(Some(body.clone())),
-            Body::Blocks(blocks) => self.refer(owner, blocks).await,
-            Body::Paged(_) => Ok(None),
-        }
-    }
-
-    async fn refer(&self, owner: &Owner, blocks: &[Block]) -> Result<Option<Body>, StoreError> {
-        let references = blocks.iter().map(|block| {
-            let Owner { row, version, until_us } = owner.clone();
-            let reference = BlockReference {
-                block: block.name,
-                owner: row,
-                version,
-                until: until_us,
-            };
-            self.coordinator.refer_block(reference, block.length)
-        });
-        match try_join_all(references).await {
-            Ok(stored) => Ok(Some(Body::Blocks(
-                stored.into_iter().map(|stored| stored.block()).collect(),
-            ))),
-            Err(BlockError::NeedData | BlockError::Missing) => Ok(None),
-            Err(error @ (BlockError::Unreached | BlockError::Full | BlockError::Busy)) => Err(block_failed(error)),
         }
     }
 }

@@ -37,7 +37,8 @@ use trellis_spec::version;
 use trellis_spec::version::lock::Lock;
 
 use crate::body::download::{PageReads, load_page, read_body};
-use crate::body::ingest::{Owner, StoredBody, ingest};
+use crate::body::ingest::{Owner, StoredBody};
+use crate::body::share::{StoredRange, ingest_or_share};
 use crate::buckets::Buckets;
 use crate::buckets::quota::Quotas;
 use crate::commit::{Commit, CommitMode, CommitResult, Committer, VersionMode};
@@ -227,7 +228,7 @@ impl Objects {
         if size.is_none_or(|bytes| bytes > limits.inline_max_bytes as u64 || bytes >= limits.block_bytes as u64) {
             owner.until_us = deadline_for(&self.coordinator, &owner.row, size).await?;
         }
-        self.put(writer, bucket, key, put, body, Destination::new(owner, false))
+        self.put(writer, bucket, key, put, (body, None), Destination::new(owner, false))
             .await
     }
 
@@ -238,7 +239,7 @@ impl Objects {
         bucket: &BucketInfo,
         key: &ObjectKey,
         put: PutObject,
-        mut body: Incoming,
+        (mut body, source): (Incoming, Option<StoredRange>),
         destination: Destination,
     ) -> Result<ObjectInfo, StoreError> {
         let owner = &destination.owner;
@@ -250,7 +251,7 @@ impl Objects {
         self.encryption_keys.admit_encrypted(&put.metadata).await?;
         let stream = owner.version.0;
         let sealing = body.set_stream(&stream).and_then(|key| Sealing::new(key, stream));
-        let StoredBody { body, digests } = ingest(&self.coordinator, owner, body).await?;
+        let StoredBody { body, digests } = ingest_or_share(&self.coordinator, owner, body, source).await?;
         let row = ObjectRef::current(bucket, key).envelope_row();
         let object = self.new_object(&row, owner.version, &put.metadata, (body, &digests), sealing);
         let mut info = self

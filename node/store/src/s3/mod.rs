@@ -2,6 +2,7 @@
 
 mod encryption;
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use trellis_s3api::body::Body;
@@ -406,7 +407,18 @@ impl ObjectStore for ClusterStore {
         target: &PartTarget,
         body: Body,
     ) -> Result<PartInfo, StoreError> {
-        self.explain(self.uploads.store_part(bucket, target, body).await)
+        self.explain(self.uploads.store_part(bucket, target, body, None).await)
+    }
+
+    async fn copy_part(
+        &self,
+        _: &Origin,
+        source: OpenObject,
+        range: Range<u64>,
+        bucket: &BucketInfo,
+        target: &PartTarget,
+    ) -> Result<PartInfo, StoreError> {
+        self.explain(self.uploads.copy_part(source, range, bucket, target).await)
     }
 
     async fn complete_upload(

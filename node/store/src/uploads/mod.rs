@@ -8,6 +8,7 @@ pub(crate) mod complete;
 pub mod idle;
 mod versioned;
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use futures_util::future::try_join;
@@ -29,8 +30,9 @@ use trellis_spec::row::{
 };
 use trellis_spec::stamp::Stamp;
 
-use crate::body::ingest::{Owner, StoredBody, ingest};
+use crate::body::ingest::{Owner, StoredBody};
 use crate::body::parts::{StoredPart, newest, parts_between, stored_parts};
+use crate::body::share::{StoredRange, ingest_or_share};
 use crate::buckets::Buckets;
 use crate::buckets::gate::BucketStatus;
 use crate::buckets::quota::Quotas;
@@ -39,8 +41,8 @@ use crate::common::ids::{upload_id, upload_text};
 use crate::common::index::BucketIndex;
 use crate::common::support::{CoordinatorExt, deadline_for};
 use crate::encryption::keyring::EncryptionKeys;
-use crate::object::attributes;
 use crate::object::envelope::{Envelopes, Sealing, open_checksums, part_stream};
+use crate::object::{OpenObject, attributes};
 use crate::{read_failed, write_failed};
 
 /// An upload's row, with its address and the operation that wrote it.
@@ -164,13 +166,15 @@ impl Uploads {
         Ok(attributes::to_metadata(&stored.row.headers))
     }
 
-    /// Stores a part as a new immutable row. The newest row with a given part number takes precedence.
+    /// Stores a part as a new immutable row. The newest row with a given part number takes precedence. `source` is
+    /// the origin of a copied part.
     #[boxed]
     pub(crate) async fn store_part(
         &self,
         bucket: &BucketInfo,
         part: &PartTarget,
         mut body: Incoming,
+        source: Option<StoredRange>,
     ) -> Result<PartInfo, StoreError> {
         let id = upload_id(&part.upload).ok_or(StoreError::NoSuchUpload)?;
         let (from, to) = (
@@ -196,8 +200,9 @@ impl Uploads {
         let row = Address::part(upload.id, part.number, op);
         let until_us = deadline_for(&self.coordinator, &row, body.announced_size()).await?;
         let owner = Owner { row, version, until_us };
-        let (StoredBody { body, digests }, ()) =
-            try_join(ingest(&self.coordinator, &owner, body), self.renew(&upload)).await?;
+        let source = source.filter(|_| !is_encrypted(&upload.row.headers));
+        let storing = ingest_or_share(&self.coordinator, &owner, body, source);
+        let (StoredBody { body, digests }, ()) = try_join(storing, self.renew(&upload)).await?;
         let info = PartInfo::new(
             part.number,
             Timestamp::from_ms(self.coordinator.creation_ms()),
@@ -230,6 +235,19 @@ impl Uploads {
             .await
             .map_err(write_failed)?;
         Ok(info)
+    }
+
+    /// Stores a part with a range of another object.
+    pub(crate) async fn copy_part(
+        &self,
+        source: OpenObject,
+        range: Range<u64>,
+        bucket: &BucketInfo,
+        part: &PartTarget,
+    ) -> Result<PartInfo, StoreError> {
+        let (shared, size) = (source.plaintext_range(range.clone()), range.end - range.start);
+        let body = Incoming::from_stream(source.bytes(range), size);
+        self.store_part(bucket, part, body, shared).await
     }
 
     /// At most `limit` parts with numbers above `after`.

@@ -27,7 +27,7 @@ pub struct Calls {
     pub env: Env,
     pub me: NodeId,
     pub replica: Arc<Replica>,
-    pub(super) network: Arc<dyn Network>,
+    pub(in crate::coordinator) network: Arc<dyn Network>,
     /// The known nodes, whether or not they are in a layout.
     known_nodes: Arc<RwLock<BTreeMap<NodeId, PeerId>>>,
     pub(super) deferred: Arc<DeferredBytes>,
@@ -203,7 +203,7 @@ impl Calls {
         self.network.version(peer)
     }
 
-    pub(in crate::coordinator) fn round_trip_to(&self, node: NodeId) -> Option<Duration> {
+    pub(crate) fn round_trip_to(&self, node: NodeId) -> Option<Duration> {
         self.network.round_trip(self.peer_of(node)?)
     }
 

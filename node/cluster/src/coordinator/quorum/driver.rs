@@ -170,7 +170,8 @@ impl<'a> Quorum<'a> {
 
     /// Starts the deadline, unless it is running.
     pub(in crate::coordinator) fn start_deadline(&mut self) -> &mut Boxed<'static, ()> {
-        self.deadline.get_or_insert_with(|| self.coordinator.deadline())
+        self.deadline
+            .get_or_insert_with(|| self.coordinator.deadline_at(&self.place))
     }
 
     fn poll_reply(&mut self, context: &mut Context<'_>) -> Poll<Result<RoundReply, Timeout>> {

@@ -80,7 +80,7 @@ impl ProgressWatch {
     }
 
     /// Like [`Self::check`], for a request that was sent when the watch was created.
-    fn check_request(&mut self, calls: &Calls) -> bool {
+    pub(crate) fn check_request(&mut self, calls: &Calls) -> bool {
         self.check(calls) && self.total_bytes < OVERTAKEN_BYTES
     }
 }

@@ -29,7 +29,7 @@ impl Coordinator {
     #[boxed]
     pub async fn search(&self, range: &KeyRange, query: &str) -> Result<Option<SearchRound>, ClusterError> {
         let mut place = self.place_key(range.bucket, &range.from, Spread::Majorities);
-        let mut deadline = self.deadline();
+        let mut deadline = self.deadline_at(&place);
         'place: while self.supports_search(&place) {
             let end = place.key_end().filter(|end| end.starts_with(&range.prefix)).cloned();
             let call = Call::Search(Box::new(Request {

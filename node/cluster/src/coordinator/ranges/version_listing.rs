@@ -200,7 +200,7 @@ impl Coordinator {
         bound_of: fn(&mut T) -> &mut Option<RowKey>,
     ) -> Result<(ReplicaSets, Replies<T>), ClusterError> {
         let mut place = self.place_key(range.bucket, &range.from, Spread::Majorities);
-        let mut deadline = self.deadline();
+        let mut deadline = self.deadline_at(&place);
         'place: loop {
             let (mut calls, mut pages) = (FuturesUnordered::new(), Replies::new());
             for member in place.sets.members() {

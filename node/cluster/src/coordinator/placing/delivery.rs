@@ -1,0 +1,234 @@
+//! Sends one block to its replicas under one view.
+//!
+//! In a chain, only the *source* gets the data from this node. Once it has stored the block, the other replicas behind
+//! slow links are asked to fetch it from there, and reply to this node. If the source stalls or a fetch fails, they get
+//! the data directly.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use trellis_env::Boxed;
+use trellis_env::seeded::NodeRules;
+use trellis_link::{Lane, SINCE_RELAYS};
+use trellis_spec::block::{Placing, StoreReply};
+use trellis_spec::peer::{Call, CallReply};
+use trellis_spec::quorum::NodeId;
+use trellis_spec::row::{Block, BlockReference};
+use trellis_storage::Block as NamedBlock;
+
+use super::chain::{Chain, Loads, Route};
+use crate::coordinator::Coordinator;
+use crate::coordinator::quorum::calls::Calls;
+use crate::coordinator::quorum::transfer::ProgressWatch;
+use crate::coordinator::routing::place::Place;
+use crate::replica::relay::StoreFrom;
+use crate::replica::{Payload, ReplyWithBody};
+use crate::wire::decode;
+
+/// A source that transfers nothing for this long, or for four round trips, is bypassed.
+const SOURCE_PATIENCE: Duration = Duration::from_millis(1_500);
+/// A replica times out its own fetch, and this node cannot see the progress. It gives up on the replica only after this
+/// many block timeouts without any reply to a relay.
+const RELAY_TIMEOUTS: u32 = 6;
+
+enum Event {
+    /// The reply to a direct request.
+    Reply(NodeId, ReplyWithBody),
+    /// The end of a relay. There is no reply if the replica needs the data from this node.
+    Relayed(NodeId, Option<ReplyWithBody>),
+}
+
+/// A chain whose source has not replied yet.
+struct WaitingChain {
+    chain: Chain,
+    stalled: Boxed<'static, ()>,
+}
+
+/// The requests for one block that are in progress. Dropping it abandons them.
+pub(super) struct Delivery {
+    pub(super) placing: Placing<NodeRules>,
+    calls: Calls,
+    loads: Arc<Loads>,
+    place: Place,
+    reference: BlockReference,
+    /// `None` if only the reference is sent.
+    data: Option<NamedBlock>,
+    block_timeout: Duration,
+    events: FuturesUnordered<Boxed<'static, Event>>,
+    /// One for each direct request that has no reply yet.
+    watches: Vec<ProgressWatch>,
+    waiting: Option<WaitingChain>,
+}
+
+impl Delivery {
+    pub(super) fn new(
+        coordinator: &Coordinator,
+        place: Place,
+        reference: BlockReference,
+        block: Block,
+        data: Option<NamedBlock>,
+    ) -> Self {
+        Delivery {
+            placing: Placing::new(block, place.sets.clone()),
+            calls: coordinator.calls.clone(),
+            loads: coordinator.uplink.loads.clone(),
+            place,
+            reference,
+            data,
+            block_timeout: coordinator.block_timeout(),
+            events: FuturesUnordered::new(),
+            watches: Vec::new(),
+            waiting: None,
+        }
+    }
+
+    /// Sends the requests that need not wait for a source.
+    pub(super) fn start(&mut self, mut replicas: Vec<NodeId>, route: Route) {
+        if route == Route::Chained
+            && let Some(chain) = self.loads.choose(&self.calls, &replicas)
+        {
+            replicas.retain(|node| !chain.targets.contains(node));
+            let source = chain.source;
+            let patience = SOURCE_PATIENCE.max(4 * self.calls.round_trip_to(source).unwrap_or_default());
+            let progress = move |calls: &Calls| calls.progress(source, Lane::Bulk).total_bytes();
+            let stalled = self.calls.stalled(patience.min(self.block_timeout / 2), progress);
+            self.waiting = Some(WaitingChain { chain, stalled });
+        }
+        replicas.into_iter().for_each(|node| self.send_directly(node));
+    }
+
+    pub(super) fn is_finished(&self) -> bool {
+        self.events.is_empty()
+    }
+
+    /// Whether the remaining copies travel between replicas, and no longer use this node's uplink.
+    pub(super) fn is_only_relaying(&self) -> bool {
+        self.watches.is_empty() && !self.is_finished()
+    }
+
+    pub(super) fn data_bytes(&self) -> usize {
+        self.data.as_ref().map_or(0, |block| block.data().len())
+    }
+
+    /// The next replica's reply, which has been passed to [`Self::placing`]. Returns `None` if all have replied, or if
+    /// the remaining ones make no progress for `limit`.
+    pub(super) async fn next(&mut self, limit: Duration) -> Option<(NodeId, ReplyWithBody)> {
+        loop {
+            let event = tokio::select! {
+                biased;
+                event = self.events.next() => event?,
+                () = source_stalled(&mut self.waiting) => {
+                    self.continue_chain();
+                    continue;
+                }
+                () = self.calls.env.clock.sleep(limit) => match self.is_progressing() {
+                    true => continue,
+                    false => return None,
+                },
+            };
+            let (node, reply) = match event {
+                Event::Reply(node, reply) | Event::Relayed(node, Some(reply)) => (node, reply),
+                Event::Relayed(node, None) => {
+                    self.send_directly(node);
+                    continue;
+                }
+            };
+            self.watches.retain(|watch| watch.node != node);
+            self.placing.on_kept(node, store_reply(&reply.0));
+            if self
+                .waiting
+                .as_ref()
+                .is_some_and(|waiting| waiting.chain.source == node)
+            {
+                self.continue_chain();
+            }
+            return Some((node, reply));
+        }
+    }
+
+    fn is_progressing(&mut self) -> bool {
+        // Relays and the wait for a source have their own timeouts.
+        let mut is_progressing = self.events.len() > self.watches.len() || self.waiting.is_some();
+        for watch in &mut self.watches {
+            is_progressing |= watch.check_request(&self.calls);
+        }
+        is_progressing
+    }
+
+    /// Relays the block if the source has it, and otherwise sends it directly.
+    fn continue_chain(&mut self) {
+        let Some(WaitingChain { chain, .. }) = self.waiting.take() else {
+            return;
+        };
+        for target in chain.targets {
+            match self.placing.on_relay(chain.source, target) {
+                true => self.relay(chain.source, target),
+                false => self.send_directly(target),
+            }
+        }
+    }
+
+    fn send_directly(&mut self, node: NodeId) {
+        let reference = self.reference.clone();
+        let (call, payload) = match &self.data {
+            Some(block) => (Call::StoreBlock(reference), Payload::Named(block.clone())),
+            None => (Call::ReferBlock(reference), Payload::Nothing),
+        };
+        let load = self.loads.add(node);
+        let reply = self.calls.call(node, Lane::Bulk, self.place.envelope(call), payload);
+        self.watches.push(ProgressWatch::new(&self.calls, node, Lane::Bulk));
+        self.events.push(Box::pin(async move {
+            let reply = reply.await;
+            drop(load);
+            Event::Reply(node, reply)
+        }));
+    }
+
+    /// Asks `target` once to fetch the block. Unless it stores the block or is full, a direct request follows, which
+    /// also reconciles the views.
+    fn relay(&mut self, source: NodeId, target: NodeId) {
+        let Some(peer) = self.calls.peer_of(target) else {
+            return self.send_directly(target);
+        };
+        let request = StoreFrom {
+            envelope: self.place.envelope(Call::StoreBlock(self.reference.clone())),
+            source,
+        };
+        // On the bulk lane, requests that wait for their fetch would take the slots of those that carry data.
+        let network = &self.calls.network;
+        let reply = network.call_since(SINCE_RELAYS, peer, Lane::Control, request.to_message());
+        let (load, loads, counted) = (self.loads.add(source), self.loads.clone(), self.loads.clone());
+        let limit = self.block_timeout.saturating_mul(RELAY_TIMEOUTS);
+        let stalled = self.calls.stalled(limit, move |_| counted.relays_finished(target));
+        self.events.push(Box::pin(async move {
+            let message = tokio::select! {
+                biased;
+                message = reply => message.ok().inspect(|_| loads.finish_relay(target)),
+                () = stalled => None,
+            };
+            drop(load);
+            let reply = message.and_then(|message| Some((decode::<CallReply>(&message.head).ok()?, message.body)));
+            let reply = reply.filter(|(reply, _)| matches!(reply, CallReply::Stored | CallReply::Full));
+            Event::Relayed(target, reply)
+        }));
+    }
+}
+
+async fn source_stalled(waiting: &mut Option<WaitingChain>) {
+    match waiting {
+        Some(waiting) => waiting.stalled.as_mut().await,
+        None => std::future::pending().await,
+    }
+}
+
+/// What a reply says about the block and its reference.
+pub(super) fn store_reply(reply: &CallReply) -> StoreReply {
+    if *reply == CallReply::Stored {
+        StoreReply::Both
+    } else if *reply == CallReply::NeedData {
+        StoreReply::NeedData
+    } else {
+        StoreReply::Neither
+    }
+}

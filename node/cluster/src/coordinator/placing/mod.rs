@@ -1,0 +1,250 @@
+//! Stores blocks on their replicas.
+//!
+//! Every replica gets the block and its reference. Once a majority has persisted both, the coordinator holds a
+//! [`Stored`] proof, without which no row can refer to the block. `delivery` sends one block, `chain` chooses the
+//! replica that passes it on, and `pacing` limits the blocks that wait for a slow link.
+
+mod chain;
+mod delivery;
+mod pacing;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use tokio::sync::OwnedSemaphorePermit;
+use trellis_env::boxed;
+use trellis_env::seeded::{NodeFlaw, lacks};
+use trellis_link::Lane;
+use trellis_spec::block::Stored;
+use trellis_spec::peer::CallReply;
+use trellis_spec::quorum::{NodeId, ReplicaSets, Verdict};
+use trellis_spec::row::{Block, BlockReference, Placement};
+use trellis_storage::{Block as NamedBlock, StorageFault};
+
+use super::Coordinator;
+use super::blocks::{BlockError, BlockFailure};
+use super::quorum::calls::Calls;
+use super::quorum::misses::{PendingAcks, ack_of};
+use super::quorum::recorded;
+use super::routing::place::Place;
+use crate::inventory::misses::Miss;
+use chain::Loads;
+pub use chain::Route;
+use delivery::{Delivery, store_reply};
+pub use pacing::Admission;
+use pacing::Pacer;
+
+/// Once a replica needs the data, a reference waits at most this long for an unresponsive one.
+const REFERENCE_PATIENCE: Duration = Duration::from_secs(1);
+/// Remaining copies of blocks leave this fraction of the memory for lingering messages to rows.
+const ROW_RESERVE_DIVISOR: usize = 8;
+
+/// The state that the uploads of a node share.
+#[derive(Default)]
+pub struct Uplink {
+    loads: Arc<Loads>,
+    pacer: Arc<Pacer>,
+    deduplicates: AtomicBool,
+}
+
+impl Uplink {
+    /// Whether the latest long block had a replica behind a slow link.
+    pub fn is_slow(&self) -> bool {
+        self.pacer.is_active()
+    }
+
+    /// Whether uploads offer each block by reference before they send its data.
+    pub fn deduplicates(&self) -> bool {
+        self.deduplicates.load(Ordering::Relaxed)
+    }
+
+    /// Sets [`Self::deduplicates`].
+    pub fn set_deduplicates(&self, deduplicates: bool) {
+        self.deduplicates.store(deduplicates, Ordering::Relaxed);
+    }
+}
+
+/// The result of sending a block under one view.
+enum PlacingResult {
+    /// A majority has the block. Includes the replies so far.
+    Stored(Stored, Vec<(NodeId, Result<(), Miss>)>),
+    Failed(BlockFailure),
+    Moved(Place),
+}
+
+impl Coordinator {
+    /// Reserves memory for one more block. Fails if the blocks that hold the memory make no progress.
+    pub async fn reserve_block_memory(&self, bytes: usize) -> Result<OwnedSemaphorePermit, BlockError> {
+        let total = self.limits.blocks_in_flight_bytes >> 10;
+        let wanted = u32::try_from((bytes >> 10).clamp(1, total.max(1))).unwrap_or(u32::MAX);
+        let sent = |calls: &Calls| -> u64 {
+            let peers = calls.newest_members().into_iter();
+            peers.map(|node| calls.progress(node, Lane::Bulk).sent_bytes).sum()
+        };
+        tokio::select! {
+            biased;
+            permit = self.upload_memory.clone().acquire_many_owned(wanted) => {
+                Ok(permit.expect("the semaphore is never closed"))
+            }
+            () = self.calls.stalled(self.block_timeout(), sent) => Err(BlockError::Busy),
+        }
+    }
+
+    /// Whether all memory for blocks is in use, or reserved for waiting uploads.
+    pub fn is_block_memory_full(&self) -> bool {
+        self.upload_memory.available_permits() == 0
+    }
+
+    /// Waits until the links to the block's replicas have room for it.
+    #[boxed]
+    pub async fn admit_block<'a>(&'a self, block: &'a NamedBlock) -> Admission {
+        let bytes = block.data().len();
+        if !Lane::Bulk.is_long(bytes) {
+            return Admission::unpaced();
+        }
+        let replicas = self.place(&Placement::Block(block.name())).sets.members();
+        let is_slow = replicas.into_iter().any(|node| self.calls.slow_rate(node).is_some());
+        self.uplink.pacer.admit(&self.env, bytes, is_slow).await
+    }
+
+    /// Sends a block and its reference to every replica, and releases the memory permit once a majority has them.
+    #[boxed]
+    pub async fn store_block(
+        &self,
+        reference: BlockReference,
+        block: NamedBlock,
+        permit: OwnedSemaphorePermit,
+    ) -> Result<Stored, BlockFailure> {
+        let admission = self.admit_block(&block).await;
+        let stored = self.store_admitted(reference, block, Route::Direct, admission).await;
+        drop(permit);
+        stored
+    }
+
+    /// Stores an admitted block and its reference on a majority.
+    #[boxed]
+    pub async fn store_admitted(
+        &self,
+        reference: BlockReference,
+        block: NamedBlock,
+        route: Route,
+        mut admission: Admission,
+    ) -> Result<Stored, BlockFailure> {
+        self.note_operation();
+        let length = u32::try_from(block.data().len()).expect("blocks are at most a few MiB");
+        let stored = self
+            .reach_majority(reference, length, Some(block), route, &mut admission)
+            .await;
+        admission.finish(self.env.clock.monotonic(), stored.is_ok());
+        stored
+    }
+
+    /// Adds a reference to a block that is already stored.
+    #[boxed]
+    pub async fn refer_block(&self, reference: BlockReference, length: u32) -> Result<Stored, BlockError> {
+        let mut admission = Admission::unpaced();
+        let reached = self
+            .reach_majority(reference, length, None, Route::Direct, &mut admission)
+            .await;
+        reached.map_err(|failure| failure.error)
+    }
+
+    fn block_timeout(&self) -> Duration {
+        Duration::from_millis(self.limits.block_deadline_ms)
+    }
+
+    async fn reach_majority(
+        &self,
+        reference: BlockReference,
+        length: u32,
+        data: Option<NamedBlock>,
+        route: Route,
+        admission: &mut Admission,
+    ) -> Result<Stored, BlockFailure> {
+        let name = reference.block;
+        let block = Block { name, length };
+        let mut place = self.place(&Placement::Block(name));
+        if lacks(NodeFlaw::BlocksAtOneNode) {
+            let nearest = self.nearest_first(place.sets.members());
+            place.sets = ReplicaSets::new(vec![nearest.into_iter().take(1).collect()]);
+        }
+        loop {
+            let mut delivery = Delivery::new(self, place.clone(), reference.clone(), block, data.clone());
+            delivery.start(self.nearest_first(place.sets.members()), route);
+            match self.await_majority(&mut delivery, &place, block, admission).await {
+                PlacingResult::Stored(stored, acks) => {
+                    let mut pending_acks = PendingAcks::new(&self.calls, &place);
+                    acks.into_iter().for_each(|(node, ack)| pending_acks.record(node, ack));
+                    self.deliver_remaining(delivery, pending_acks);
+                    return Ok(stored);
+                }
+                PlacingResult::Failed(failure) => return Err(failure),
+                // A quorum must consist of replies under one view, so start over.
+                PlacingResult::Moved(moved) => place = moved,
+            }
+        }
+    }
+
+    async fn await_majority(
+        &self,
+        delivery: &mut Delivery,
+        place: &Place,
+        block: Block,
+        admission: &mut Admission,
+    ) -> PlacingResult {
+        let mut trace = recorded::placing(self.replica.recorder(), block, place);
+        let (mut acks, mut cause, mut is_full) = (Vec::new(), None, false);
+        let mut limit = self.block_timeout();
+        while let Some((from, (reply, body))) = delivery.next(limit).await {
+            if matches!(reply, CallReply::Refused(_))
+                && let Some(moved) = self.moved(place)
+            {
+                return PlacingResult::Moved(moved);
+            }
+            cause = cause.or(StorageFault::decode(&body));
+            is_full |= reply == CallReply::Full;
+            acks.push((from, ack_of(&reply)));
+            trace.on((from, store_reply(&reply)));
+            if let Some(stored) = delivery.placing.stored() {
+                return PlacingResult::Stored(stored, acks);
+            }
+            if delivery.placing.verdict() == Verdict::Impossible {
+                break;
+            }
+            if delivery.is_only_relaying() {
+                admission.finish(self.env.clock.monotonic(), true);
+            }
+            if delivery.placing.needs_data() {
+                limit = limit.min(REFERENCE_PATIENCE);
+            }
+        }
+        let is_rejected = delivery.placing.verdict() == Verdict::Impossible;
+        let error = match (is_full && is_rejected, delivery.placing.needs_data()) {
+            (true, _) => BlockError::Full,
+            (false, true) => BlockError::NeedData,
+            (false, false) => BlockError::Unreached,
+        };
+        PlacingResult::Failed(BlockFailure { error, cause })
+    }
+
+    /// Delivers the copies that the majority did not need, in the background. The memory for lingering messages bounds
+    /// their backlog. A replica that does not get its copy is recorded as having missed the write, and repairs it.
+    fn deliver_remaining(&self, mut delivery: Delivery, mut pending_acks: PendingAcks) {
+        let reserve = self.limits.linger_bytes / ROW_RESERVE_DIVISOR;
+        if delivery.is_finished() || self.linger_memory.available_permits() < reserve >> 10 {
+            return;
+        }
+        let Some(permit) = self.reserve_linger_memory(delivery.data_bytes()) else {
+            return;
+        };
+        let limit = Duration::from_millis(self.limits.linger_ms);
+        let task = async move {
+            while let Some((node, (reply, _))) = delivery.next(limit).await {
+                pending_acks.record(node, ack_of(&reply));
+            }
+            drop(permit);
+        };
+        self.env.spawner.spawn("linger", Box::pin(task));
+    }
+}

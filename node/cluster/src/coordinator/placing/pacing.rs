@@ -1,0 +1,115 @@
+//! Admits blocks to slow links at the rate at which they are delivered.
+//!
+//! A connection sends its blocks in order. If every upload queued all that it has read, a new one would wait for
+//! minutes. Blocks wait here instead, where the uploads take turns.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use trellis_env::Env;
+use trellis_link::RateEstimate;
+
+/// The admitted blocks take about this many seconds. It covers full router queues and a slow disk.
+const ADMITTED_SECONDS: u64 = 2;
+/// This many blocks are always admitted, so that the link stays busy while a replica writes one of them.
+const ADMITTED_BLOCKS_MIN: usize = 3;
+
+#[derive(Default)]
+pub(super) struct Pacer {
+    /// Held by the first waiting block. The mutex is fair.
+    line: tokio::sync::Mutex<()>,
+    released: Notify,
+    state: Mutex<State>,
+    is_active: AtomicBool,
+}
+
+#[derive(Default)]
+struct State {
+    blocks: usize,
+    bytes: usize,
+    rate: RateEstimate,
+    /// Whether the latest block failed. All blocks are then admitted, so that they do not time out one after another.
+    is_failing: bool,
+}
+
+/// A block's share of the slow links. Released on drop.
+pub struct Admission(Option<Paced>);
+
+struct Paced {
+    pacer: Arc<Pacer>,
+    bytes: usize,
+    admitted_at: Duration,
+}
+
+impl Pacer {
+    pub(super) fn is_active(&self) -> bool {
+        self.is_active.load(Ordering::Relaxed)
+    }
+
+    /// Waits for room if the block has to cross a slow link.
+    pub(super) async fn admit(self: &Arc<Self>, env: &Env, bytes: usize, is_slow: bool) -> Admission {
+        self.is_active.store(is_slow, Ordering::Relaxed);
+        if !is_slow {
+            return Admission::unpaced();
+        }
+        let _first = self.line.lock().await;
+        while !self.try_admit(bytes) {
+            self.released.notified().await;
+        }
+        Admission(Some(Paced {
+            pacer: self.clone(),
+            bytes,
+            admitted_at: env.clock.monotonic(),
+        }))
+    }
+
+    fn try_admit(&self, bytes: usize) -> bool {
+        let mut state = self.state();
+        let budget = state
+            .rate
+            .bytes_per_second()
+            .unwrap_or(0)
+            .saturating_mul(ADMITTED_SECONDS);
+        // The excess lets the rate grow even if a block takes longer than the budget allows for.
+        let has_room = state.blocks < ADMITTED_BLOCKS_MIN
+            || state.bytes as u64 <= budget.saturating_add(bytes as u64)
+            || state.is_failing;
+        if has_room {
+            state.blocks += 1;
+            state.bytes += bytes;
+        }
+        has_room
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Admission {
+    pub(super) fn unpaced() -> Self {
+        Admission(None)
+    }
+
+    /// Releases the share, and records whether the block was delivered. Further calls have no effect.
+    pub(super) fn finish(&mut self, now: Duration, is_delivered: bool) {
+        let Some(paced) = self.0.take() else { return };
+        let mut state = paced.pacer.state();
+        state.is_failing = !is_delivered;
+        if is_delivered {
+            state.rate.record(paced.bytes, paced.admitted_at, now);
+        }
+    }
+}
+
+impl Drop for Paced {
+    fn drop(&mut self) {
+        let mut state = self.pacer.state();
+        state.blocks -= 1;
+        state.bytes -= self.bytes;
+        drop(state);
+        self.pacer.released.notify_one();
+    }
+}
