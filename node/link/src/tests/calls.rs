@@ -184,6 +184,72 @@ async fn abandoned_call_is_served_to_completion() {
     .await;
 }
 
+/// A proxy stalls the request partway through. The rest of it is never sent, and later calls are unaffected.
+#[tokio::test]
+async fn abandoned_request_is_withdrawn_between_fragments() {
+    with_timeout(async {
+        let ((one, one_listener), (two, two_listener)) = (Node::new().await, Node::new().await);
+        let proxy = Proxy::before(&two.address).await;
+        let first = one.start(one_listener, vec![(two.id(), proxy.address.clone())], echo());
+        let _second = two.start(two_listener, vec![one.id_and_address()], echo());
+        connected(&first).await;
+        proxy.flow.send_replace(Flow::First(100_000));
+        let sent = || first.progress(two.id(), Lane::Bulk).sent_bytes;
+        let calls = [(); 4].map(|()| first.call(two.id(), Lane::Bulk, message("", vec![0; 7 << 20])));
+        let started = async {
+            while sent() < 100_000 {
+                tokio::task::yield_now().await;
+            }
+        };
+        let [a, b, c, d] = calls;
+        tokio::select! {
+            biased;
+            _ = async { tokio::join!(a, b, c, d) } => panic!("the blocks passed a proxy that stalled"),
+            () = started => {}
+        }
+        proxy.flow.send_replace(Flow::Everything);
+        let block = message("next", vec![1; 1 << 20]);
+        assert!(first.call(two.id(), Lane::Bulk, block.clone()).await == Ok(block));
+        assert!(sent() < 7 << 20, "{}", sent());
+        assert!(first.progress(two.id(), Lane::Bulk).received_bytes >= 1 << 20);
+        assert_eq!(first.status()[0].bulk.connections, 1);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn reply_to_an_abandoned_call_is_not_sent() {
+    with_timeout(async {
+        let (started, gate) = (Arc::new(Semaphore::new(0)), Arc::new(Semaphore::new(0)));
+        let held = (Arc::clone(&started), Arc::clone(&gate));
+        let service = move |_, request: Message| {
+            let (started, gate) = held.clone();
+            async move {
+                if request.head != "fetch" {
+                    return request;
+                }
+                started.add_permits(1);
+                gate.acquire().await.unwrap().forget();
+                message("", vec![0; 1 << 20])
+            }
+        };
+        let (first, second) = pair(Arc::new(FnService(service))).await;
+        let call = |head: &'static str| first.call(second.me(), Lane::Bulk, message(head, ""));
+        tokio::select! {
+            biased;
+            _ = call("fetch") => panic!("the gate is closed"),
+            permit = started.acquire() => permit.unwrap().forget(),
+        }
+        // This call follows the cancellation on the same connection.
+        call("echo").await.unwrap();
+        gate.add_permits(2);
+        assert_eq!(call("fetch").await.unwrap().body.len(), 1 << 20);
+        let received = first.progress(second.me(), Lane::Bulk).received_bytes;
+        assert!((1 << 20..2 << 20).contains(&received), "{received}");
+    })
+    .await;
+}
+
 #[tokio::test]
 async fn service_panic_fails_only_its_own_call() {
     with_timeout(async {

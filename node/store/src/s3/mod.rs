@@ -126,9 +126,8 @@ impl ObjectStore for ClusterStore {
         key: &ObjectKey,
         name: &AnnotationName,
     ) -> Result<OpenObject, StoreError> {
-        self.objects
-            .open_annotation(ObjectRef::current(bucket, key), name)
-            .await
+        let at = ObjectRef::current(bucket, key);
+        self.objects.open_annotation(at, name).await
     }
 
     async fn list_annotations(
@@ -137,9 +136,8 @@ impl ObjectStore for ClusterStore {
         key: &ObjectKey,
         scan: AnnotationScan,
     ) -> Result<AnnotationPage, StoreError> {
-        self.objects
-            .annotations_page(ObjectRef::current(bucket, key), &scan)
-            .await
+        let at = ObjectRef::current(bucket, key);
+        self.objects.annotations_page(at, &scan).await
     }
 
     async fn delete_annotation(
@@ -195,9 +193,8 @@ impl ObjectStore for ClusterStore {
         key: &ObjectKey,
         customer_key: Option<&CustomerKey>,
     ) -> Result<ObjectInfo, StoreError> {
-        self.objects
-            .head_with_key(ObjectRef::current(bucket, key), customer_key)
-            .await
+        let at = ObjectRef::current(bucket, key);
+        self.objects.head_with_key(at, customer_key).await
     }
 
     async fn get_object_with(&self, bucket: &BucketInfo, key: &ObjectKey, wanted: Guarantee) -> Observed<OpenObject> {

@@ -14,15 +14,15 @@ use trellis_storage::BlockName;
 use super::{Cluster, INLINE_MAX_BYTES, Simulation};
 use crate::fixtures::key;
 
-const MIB: usize = 1 << 20;
+pub(super) const MIB: usize = 1 << 20;
 /// 2 Mbit/s.
-const SLOW_BYTES_PER_S: u64 = 250_000;
-const SECOND: Duration = Duration::from_secs(1);
+pub(super) const SLOW_BYTES_PER_S: u64 = 250_000;
+pub(super) const SECOND: Duration = Duration::from_secs(1);
 /// The node without a role in the first layout.
 const FOURTH: usize = 3;
 
 /// A body whose blocks differ from each other, and from those of bodies with another tag.
-fn distinct_body(tag: u8, bytes: usize) -> Bytes {
+pub(super) fn distinct_body(tag: u8, bytes: usize) -> Bytes {
     let mut body = vec![tag; bytes];
     for (number, block) in (0..).zip(body.chunks_mut(MIB)) {
         block[0] = number;
@@ -31,7 +31,7 @@ fn distinct_body(tag: u8, bytes: usize) -> Bytes {
 }
 
 /// The least time in which this many slow uplinks can send `bytes`.
-fn least_time(bytes: usize, uplinks: u32) -> Duration {
+pub(super) fn least_time(bytes: usize, uplinks: u32) -> Duration {
     Duration::from_millis(bytes as u64 * 1000 / SLOW_BYTES_PER_S) / uplinks
 }
 
@@ -74,7 +74,7 @@ impl Cluster {
         (cluster, body)
     }
 
-    fn link_id(&self, at: usize) -> PeerId {
+    pub(super) fn link_id(&self, at: usize) -> PeerId {
         PeerId(self.nodes[at].member.key)
     }
 
