@@ -26,7 +26,7 @@ pub struct Limits {
     /// The maximum backoff between two attempts of competing conditional writes.
     #[serde(rename = "contention_backoff_max_ms", alias = "contention_pause_max_ms")]
     pub contention_pause_max_ms: u64,
-    /// The maximum time to store or fetch one block.
+    /// The time without progress after which storing or fetching a block fails.
     pub block_deadline_ms: u64,
     /// The interval at which nodes exchange their log positions and clock readings.
     #[serde(rename = "status_interval_ms", alias = "greet_interval_ms")]
