@@ -168,9 +168,9 @@ def rclone_upload(bench: Bench) -> None:
 
 
 def known_blocks(bench: Bench) -> None:
-    """Uploads and copies of data that every site already has. Trellis runs with limits.deduplicate_uploads."""
+    """Uploads and copies of data that every site already has. Trellis runs with bandwidth.deduplicate_uploads."""
     if not bench.options.is_garage:
-        bench.cluster.settings.setdefault("limits.deduplicate_uploads", "true")
+        bench.cluster.settings.setdefault("bandwidth.deduplicate_uploads", "true")
     node, size = bench.cluster.start()[A], 16 * MIB
     body, client = os.urandom(size), node.client()
     single, multipart = ({"Bucket": BUCKET, "Key": key} for key in ("single", "multipart"))
