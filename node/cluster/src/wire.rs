@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use trellis_link::Message;
 use trellis_s3api::encryption::{is_authenticated, is_encrypted};
 use trellis_s3api::settings::Settings;
 use trellis_s3api::settings::versioning::Versioning;
@@ -205,6 +206,19 @@ pub fn encode<T: Serialize>(value: &T) -> Bytes {
 /// Decodes a message or a row. Public for tools that inspect traffic between nodes.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     decode_in_place(bytes)
+}
+
+/// A message that consists of a tag and an encoded value.
+pub(crate) fn tagged(tag: u8, value: &impl Serialize) -> Message {
+    Message {
+        head: [&[tag][..], &encode(value)[..]].concat().into(),
+        body: Bytes::new(),
+    }
+}
+
+/// Decodes a [`tagged`] message. Returns `None` for any other message.
+pub(crate) fn untagged<T: DeserializeOwned>(tag: u8, message: &Message) -> Option<T> {
+    decode(message.head.strip_prefix(&[tag])?).ok()
 }
 
 /// Like [`decode`], for a value that borrows from `bytes`.

@@ -17,8 +17,13 @@ pub mod message {
     tags! {
         /// A call to a replica. It has no separate tag: this byte is the version of its encoding.
         ENVELOPE = 1;
+        /// A reservation of bandwidth for background traffic, or a query for a node's throughput. The reply starts with
+        /// the same tag.
+        BANDWIDTH = b'b';
         /// An exchange of node addresses.
         CONTACTS = b'c';
+        /// A check whether any rows have changed or differ. The reply starts with the same tag.
+        CHANGES = b'd';
         /// A query for older undelivered events of a key.
         EVENTS = b'e';
         /// A greeting, by which peers check each other's commit position and clock.

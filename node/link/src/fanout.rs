@@ -1,7 +1,7 @@
 //! How many peers a node contacts in each round of its periodic work.
 //!
 //! In a small cluster a node contacts every peer in every round. In a large cluster it contacts a bounded number, so that its
-//! idle cost hardly depends on the size of the cluster.
+//! idle cost hardly depends on the size of the cluster. While nothing changes, most rounds are skipped ([`Rounds`]).
 
 use std::time::Duration;
 
@@ -11,6 +11,45 @@ use trellis_env::Env;
 const SMALL_PEERS_MAX: usize = 10;
 /// The number of random peers that a node of a large cluster contacts in one round of gossip.
 const GOSSIP_PEERS: usize = 3;
+
+/// The number of consecutive rounds of gossip after a change.
+const ACTIVE_ROUNDS: u64 = 5;
+/// While nothing changes, one in this many rounds of gossip takes place.
+const IDLE_ROUNDS: u64 = 40;
+
+/// The kind of a round of gossip.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Round {
+    /// Something has changed recently.
+    Active,
+    /// Nothing has changed, but the round takes place in case a change was missed.
+    Idle,
+    /// Nothing has changed, and no messages are needed.
+    Skipped,
+}
+
+/// Slows down gossip while nothing changes. The start of a node counts as a change.
+#[derive(Debug, Default)]
+pub struct Rounds {
+    since_change: u64,
+}
+
+impl Rounds {
+    /// Records a change.
+    pub fn changed(&mut self) {
+        self.since_change = 0;
+    }
+
+    /// Starts the next round.
+    pub fn advance(&mut self) -> Round {
+        self.since_change += 1;
+        match self.since_change {
+            ..=ACTIVE_ROUNDS => Round::Active,
+            rounds if rounds.is_multiple_of(IDLE_ROUNDS) => Round::Idle,
+            _ => Round::Skipped,
+        }
+    }
+}
 
 /// Whether a node with this many peers is in a large cluster.
 pub fn is_large(peers: usize) -> bool {
@@ -64,6 +103,15 @@ mod tests {
             assert_eq!(reached.len(), 20);
             assert_eq!(sample(&env, vec![7]), [7]);
         });
+    }
+
+    #[test]
+    fn most_rounds_are_skipped_until_something_changes() {
+        let mut rounds = Rounds::default();
+        let held: Vec<u64> = (1..=100).filter(|_| rounds.advance() != Round::Skipped).collect();
+        assert_eq!(held, [1, 2, 3, 4, 5, 40, 80]);
+        rounds.changed();
+        assert_eq!(rounds.advance(), Round::Active);
     }
 
     #[test]

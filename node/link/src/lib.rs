@@ -79,6 +79,10 @@ pub const SINCE_ITEM_CALLS: u16 = 13;
 const SINCE_IDLE_CONNECTIONS: u16 = 14;
 /// The first link version that compares sync announcements by ranges of partitions.
 pub const SINCE_RANGE_DIGESTS: u16 = 14;
+/// The first link version in which nodes announce their activity, so that idle peers need not poll them.
+pub const SINCE_QUIET_PEERS: u16 = 16;
+/// The first link version in which nodes reserve bandwidth at the sender of background traffic.
+pub const SINCE_BANDWIDTH: u16 = 16;
 /// The first link version with local reads.
 pub const SINCE_LOCAL_READS: u16 = 15;
 /// The first link version in which a node can fetch the commit position that a peer has recorded for it.

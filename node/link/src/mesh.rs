@@ -90,7 +90,7 @@ pub(crate) struct Shared {
     me: PeerId,
     /// The meters of every authenticated peer that has been connected.
     meters: RwLock<BTreeMap<PeerId, Arc<Meters>>>,
-    is_large_cluster: Arc<AtomicBool>,
+    is_large_cluster: AtomicBool,
     misdirected: watch::Sender<Option<Misdirected>>,
 }
 
@@ -110,7 +110,7 @@ impl Shared {
 
     /// Creates this node's side of a connection with a peer of this link version.
     pub(crate) fn connection(&self, peer: PeerId, lane: Lane, version: u16, side: Side) -> Connection {
-        let idling = Idling::new(version, side, &self.is_large_cluster);
+        let idling = Idling::new(version, side);
         let mut meters = self.meters.write().unwrap_or_else(PoisonError::into_inner);
         let remote = Remote {
             version,
@@ -157,7 +157,7 @@ impl Mesh {
             stop,
             me: identity.peer_id(),
             meters: RwLock::default(),
-            is_large_cluster: Arc::default(),
+            is_large_cluster: AtomicBool::default(),
             misdirected: watch::Sender::new(None),
         });
         let listening = listening::listen(Arc::clone(&shared), listener);

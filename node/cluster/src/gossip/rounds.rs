@@ -1,18 +1,18 @@
 //! When a node exchanges layouts, and with which peers.
 //!
-//! In a small cluster, every round includes all peers. In a large cluster that is so only after a new layout; other
-//! rounds include a few random peers, through which sync announcements spread epidemically.
+//! After a change, the rounds of a small cluster include all peers. In a large cluster that is so only after a new
+//! layout; other rounds include a few random peers, through which sync announcements spread epidemically. While nothing
+//! changes, most rounds send no messages, because a node that learns something starts the exchanges itself.
 //!
-//! The rounds also record which peers are reachable ([`crate::inventory::contact`]). A large cluster takes that from
-//! the state of its connections, which needs no messages.
+//! The rounds also record which peers are reachable ([`crate::inventory::contact`]), mostly from the state of the
+//! connections, which needs no messages.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use trellis_env::boxed;
-use trellis_link::fanout;
-use trellis_spec::layout::LayoutVersion;
+use trellis_link::fanout::{self, Round, Rounds};
 use trellis_spec::quorum::NodeId;
 
 use crate::coordinator::Coordinator;
@@ -24,24 +24,42 @@ const BATCH_DELAY: Duration = Duration::from_millis(20);
 /// concurrently.
 const BATCH_DELAY_LARGE: Duration = Duration::from_millis(200);
 
+/// The peers that a round includes, apart from those whose last exchange failed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Audience {
+    All,
+    Sample,
+    Nobody,
+}
+
 /// Exchanges layouts with other nodes, after each change and periodically. Never returns.
 #[boxed]
 pub async fn gossip_layouts(coordinator: Arc<Coordinator>) {
     let (calls, env, layouts) = (&coordinator.calls, &coordinator.env, coordinator.layouts());
     let interval = Duration::from_millis(coordinator.limits.gossip_interval_ms);
     let (mut changes, mut pushed) = (layouts.changes(), layouts.now().newest());
+    let (mut rounds, mut peer_count, mut failed) = (Rounds::default(), 0, Vec::new());
     loop {
         changes.mark_unchanged();
-        let (is_large, newest) = (calls.is_large_cluster(), layouts.now().newest());
-        let pause = if is_large {
-            calls.exchange_with(select(&coordinator, newest != pushed)).await;
-            fanout::until_tick(env.clock.monotonic(), interval)
-        } else {
-            calls.exchange_with_all().await;
-            interval
+        let (is_large, newest, peers) = (calls.is_large_cluster(), layouts.now().newest(), calls.other_nodes());
+        if std::mem::replace(&mut peer_count, peers.len()) != peers.len() {
+            rounds.changed();
+        }
+        let audience = match rounds.advance() {
+            Round::Active if !is_large || newest != pushed => Audience::All,
+            Round::Active | Round::Idle => Audience::Sample,
+            Round::Skipped => Audience::Nobody,
+        };
+        failed = calls
+            .exchange_with(select(&coordinator, peers, audience, &failed))
+            .await;
+        let pause = match is_large {
+            true => fanout::until_tick(env.clock.monotonic(), interval),
+            false => interval,
         };
         pushed = newest;
         if env.timeout(pause, changes.changed()).await.is_ok() {
+            rounds.changed();
             let is_urgent = !is_large || layouts.now().newest() != pushed;
             env.clock
                 .sleep(if is_urgent { BATCH_DELAY } else { BATCH_DELAY_LARGE })
@@ -50,21 +68,25 @@ pub async fn gossip_layouts(coordinator: Arc<Coordinator>) {
     }
 }
 
-/// Records the peers of a large cluster that are not connected, and selects those for one round: the peers that are
-/// connected again, and all or a sample of the others.
-fn select(coordinator: &Coordinator, has_new_layout: bool) -> Vec<NodeId> {
+/// Selects the peers for one round. In a large cluster, those that are not connected are recorded as unreachable instead,
+/// because a call would make this node dial them.
+fn select(coordinator: &Coordinator, peers: Vec<NodeId>, audience: Audience, failed: &[NodeId]) -> Vec<NodeId> {
     let unreachable = coordinator.replica.repairs().contact.away(|_| true);
+    let is_large = coordinator.calls.is_large_cluster();
     let (mut selected, mut others) = (Vec::new(), Vec::new());
-    for node in coordinator.calls.gossip_peers() {
-        if coordinator.round_trip_to(node).is_none() {
+    for node in peers {
+        let is_connected = coordinator.round_trip_to(node).is_some();
+        if is_large && !is_connected {
             coordinator.calls.note_contact(node, false);
-        } else if has_new_layout || unreachable.contains(&node) {
+        } else if audience == Audience::All || !is_connected || unreachable.contains(&node) || failed.contains(&node) {
             selected.push(node);
         } else {
             others.push(node);
         }
     }
-    selected.extend(fanout::sample(&coordinator.env, others));
+    if audience == Audience::Sample {
+        selected.extend(fanout::sample(&coordinator.env, others));
+    }
     selected
 }
 
@@ -74,29 +96,15 @@ impl Calls {
         fanout::is_large(self.layouts().now().peer_count().max(self.known_nodes().len()))
     }
 
-    /// The other nodes that any layout names or that are known otherwise.
-    fn gossip_peers(&self) -> Vec<NodeId> {
-        let known = self.layouts().now();
-        let mut nodes: Vec<NodeId> = known
-            .peer
-            .knowledge
-            .since(LayoutVersion::default())
-            .flat_map(|layout| layout.members.iter().map(|member| member.id))
-            .chain(self.known_nodes())
-            .filter(|node| *node != known.peer.me)
-            .collect();
-        nodes.sort();
-        nodes.dedup();
-        nodes
-    }
-
     /// Runs one exchange with every peer. Returns when all have replied or timed out.
     pub(crate) async fn exchange_with_all(&self) {
-        self.exchange_with(self.gossip_peers()).await;
+        self.exchange_with(self.other_nodes()).await;
     }
 
-    async fn exchange_with(&self, nodes: Vec<NodeId>) {
-        let exchanges: FuturesUnordered<_> = nodes.into_iter().map(|node| self.exchange(node)).collect();
-        exchanges.for_each(|_| std::future::ready(())).await;
+    /// Returns the nodes with which the exchange failed.
+    async fn exchange_with(&self, nodes: Vec<NodeId>) -> Vec<NodeId> {
+        let exchange = |node| async move { self.exchange(node).await.is_none().then_some(node) };
+        let exchanges: FuturesUnordered<_> = nodes.into_iter().map(exchange).collect();
+        exchanges.filter_map(std::future::ready).collect().await
     }
 }

@@ -46,7 +46,7 @@ fn others_of_active_layouts(known: &LayoutSnapshot, me: PeerId) -> Vec<Vec<PeerI
 }
 
 /// The layouts that are active for some partition.
-fn active_layouts(known: &LayoutSnapshot) -> impl Iterator<Item = &Layout> {
+pub(crate) fn active_layouts(known: &LayoutSnapshot) -> impl Iterator<Item = &Layout> {
     let knowledge = &known.peer.knowledge;
     let partitions = knowledge.newest().into_iter().flat_map(Layout::partitions);
     let active = partitions.flat_map(|partition| {

@@ -11,6 +11,7 @@
 //! clients, so that other nodes can throttle their copying.
 
 mod acceptance;
+mod activity;
 pub mod rotation;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +21,6 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
-use tokio::sync::Notify;
 use trellis_env::Env;
 use trellis_env::seeded::{NodeFlaw, lacks};
 use trellis_env::tags::message::GREETING;
@@ -33,7 +33,8 @@ use super::refusal::Refusal;
 use crate::changes::Signal;
 use crate::common::limits::Limits;
 use crate::wire::{decode, encode};
-use rotation::Greeter;
+use activity::Activity;
+use rotation::{Greeter, Prompts, Report};
 
 /// The timeout for the reply to a greeting, and for a request that waits until its sender has accepted this node.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -75,8 +76,10 @@ pub struct PeerTrust {
     changes: Signal,
     /// Set when the node starts to send greetings.
     greeter: OnceLock<Greeter>,
-    /// The peers that are greeted, each with a signal that triggers its next greeting.
-    greeted: Mutex<BTreeMap<PeerId, Arc<Notify>>>,
+    /// The peers that are greeted, each with the signals that bring its next greeting forward.
+    greeted: Mutex<BTreeMap<PeerId, Arc<Prompts>>>,
+    activity: Activity,
+    skew_max_us: u64,
     /// When this node last served a client, and when it last learned that a peer did.
     served: EventTime,
     others_served: EventTime,
@@ -160,11 +163,8 @@ impl PeerTrust {
             refused,
             ..TrustState::default()
         };
-        let clock = CheckedClock::new(
-            env.clone(),
-            limits.clock_skew_max_ms.saturating_mul(1000),
-            peers.clone(),
-        );
+        let skew_max_us = limits.clock_skew_max_ms.saturating_mul(1000);
+        let clock = CheckedClock::new(env.clone(), skew_max_us, peers.clone());
         now.depend_on(vec![peers]);
         Arc::new(PeerTrust {
             incarnation,
@@ -177,6 +177,8 @@ impl PeerTrust {
             changes: Signal::default(),
             greeter: OnceLock::new(),
             greeted: Mutex::default(),
+            activity: Activity::default(),
+            skew_max_us,
             served: EventTime::default(),
             others_served: EventTime::default(),
         })
@@ -271,8 +273,17 @@ impl PeerTrust {
         if let Some(reply) = self.serve_recall(from, message) {
             return Some(reply);
         }
-        let greeting: Greeting = decode(message.head.strip_prefix(&[GREETING])?).ok()?;
+        let encoded = message.head.strip_prefix(&[GREETING])?;
+        let greeting: Greeting = decode(encoded).ok()?;
         self.greet_unless_accepted(from);
+        if matches!(decode::<(Greeting, bool)>(encoded), Ok((_, true))) {
+            self.greet_soon(from);
+        }
+        // If a copy of the peer's data directory has started, the original must greet again to detect that.
+        let held = self.peer_logs().position_of(from);
+        if held.is_some_and(|held| held.incarnation != greeting.life) {
+            self.record_activity();
+        }
         let missing = self.peer_logs().check_greeting(from, &greeting);
         let missing = missing.filter(|_| !lacks(NodeFlaw::OldCopyUnnoticed));
         if let Some(missing) = missing {
@@ -284,7 +295,7 @@ impl PeerTrust {
         }
         let greeted = GreetingReply {
             missing,
-            wall_us: self.env.clock.wall_us(),
+            wall_us: self.observe_clock(),
             is_serving: self
                 .served
                 .was_within(CLIENT_ACTIVITY_WINDOW, self.env.clock.monotonic()),
@@ -295,14 +306,15 @@ impl PeerTrust {
         })
     }
 
-    async fn greet_once(&self, network: Arc<dyn Network>, peer: PeerId, commits: u64) -> Option<()> {
+    async fn greet_once(&self, network: Arc<dyn Network>, peer: PeerId, report: Report) -> Option<()> {
         let greeting = Greeting {
             life: self.incarnation,
             opened_at: self.opened_at,
-            commits,
+            commits: report.commits,
         };
         let mut head = BytesMut::from(&[GREETING][..]);
-        head.put(encode(&greeting));
+        // Earlier releases ignore the flag that follows the greeting.
+        head.put(encode(&(greeting, report.is_active)));
         let message = Message {
             head: head.freeze(),
             body: Bytes::new(),
@@ -318,6 +330,10 @@ impl PeerTrust {
             .and_then(|reply| decode(&reply.head).ok());
         let wall_us = greeted.as_ref().map(|greeted| greeted.wall_us);
         self.clock.on_reply(peer, sent, wall_us);
+        // The reading of a wrong clock must not outlive its correction, even if the peer cannot announce that.
+        if wall_us.is_some_and(|wall_us| wall_us.abs_diff(self.env.clock.wall_us()) > self.skew_max_us) {
+            self.greet_soon(peer);
+        }
         if greeted.as_ref().is_some_and(|greeted| greeted.is_serving) {
             self.others_served.set(self.env.clock.monotonic());
         }

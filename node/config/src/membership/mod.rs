@@ -17,6 +17,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
@@ -34,6 +35,7 @@ use trellis_cluster::folder::NodeName;
 use trellis_cluster::{decode, encode};
 use trellis_env::tags::message::CONTACTS;
 use trellis_env::{Boxed, Env, secret_file};
+use trellis_link::fanout::{Round, Rounds};
 use trellis_link::{Lane, Mesh, Message, Network, PeerId, Service, fanout};
 
 use connectivity::Connectivity;
@@ -98,6 +100,8 @@ pub struct Membership {
     connectivity: Mutex<Connectivity>,
     mesh: OnceLock<Weak<Mesh>>,
     changed: Notify,
+    /// Set if a peer has sent another digest, so that this node may be missing entries.
+    differs: AtomicBool,
     /// Serialises writes to the file.
     writing: tokio::sync::Mutex<()>,
 }
@@ -124,6 +128,7 @@ impl Membership {
             connectivity: Mutex::default(),
             mesh: OnceLock::new(),
             changed: Notify::new(),
+            differs: AtomicBool::new(false),
             writing: tokio::sync::Mutex::default(),
         })
     }
@@ -199,7 +204,8 @@ impl Membership {
         })
     }
 
-    /// Gossips with peers at the interval `every`, and after every change. Whenever the address book has changed,
+    /// Gossips with peers after every change, and at the interval `every`, which lengthens while nothing changes.
+    /// Whenever the address book has changed,
     /// passes all known peers to `on_change`. Nodes that are not needed are forgotten after a long absence.
     pub async fn run(
         self: Arc<Self>,
@@ -211,20 +217,31 @@ impl Membership {
         // A process has only one mesh.
         let _ = self.mesh.set(Arc::downgrade(&mesh));
         let (mut applied, mut recipients) = (None, Recipients::default());
+        let (mut rounds, mut connections) = (Rounds::default(), 0);
         loop {
             let peers: Vec<PeerId> = self.book().peers().iter().copied().collect();
             let (is_large, number) = (fanout::is_large(peers.len()), self.mine().number);
-            let mut requests = match is_large {
-                true => self.send_requests(
-                    &mesh,
-                    recipients.select(&self.env, self.see_connected(&mesh, peers), number),
-                ),
-                false => self.send_requests(&mesh, peers),
+            // A new connection may come from a new address.
+            let opened: u64 = mesh.status().iter().map(|peer| peer.control.connections).sum();
+            let has_reconnected = std::mem::replace(&mut connections, opened) != opened;
+            if self.differs.swap(false, Ordering::Relaxed) || has_reconnected {
+                rounds.changed();
+            }
+            let connected = self.see_connected(&mesh, peers.clone(), is_large);
+            let selected = match rounds.advance() {
+                Round::Skipped => Vec::new(),
+                Round::Active | Round::Idle if is_large => recipients.select(&self.env, connected.clone(), number),
+                Round::Active | Round::Idle => peers,
             };
+            let mut requests = self.send_requests(&mesh, selected);
             while let Some((peer, reply)) = requests.next().await {
-                if let Some(reply) = reply {
-                    recipients.acknowledged(peer, number);
-                    self.merge_reply(peer, reply);
+                match reply {
+                    Some(reply) => {
+                        recipients.acknowledged(peer, number);
+                        self.merge_reply(peer, reply);
+                    }
+                    None if connected.contains(&peer) => rounds.changed(),
+                    None => {}
                 }
             }
             self.book().forget_unseen(&is_needed, self.env.clock.monotonic());
@@ -235,13 +252,14 @@ impl Membership {
                 on_change(&names);
                 self.persist().await;
                 applied = Some(revision);
+                rounds.changed();
             }
             let pause = self.env.clock.sleep(match is_large {
                 true => fanout::until_tick(self.env.clock.monotonic(), every),
                 false => every,
             });
             tokio::select! {
-                () = self.changed.notified() => {}
+                () = self.changed.notified() => rounds.changed(),
                 () = pause => {}
             }
         }
@@ -258,6 +276,7 @@ impl Membership {
             self.changed.notify_one();
         }
         let is_same = book.digest() == request.digest;
+        self.differs.fetch_or(!is_same, Ordering::Relaxed);
         let mesh = self.mesh.get().and_then(Weak::upgrade);
         ContactsReply {
             seen_at: mesh.and_then(|mesh| mesh.seen_at(from)),
@@ -306,13 +325,13 @@ impl Membership {
         }
     }
 
-    /// Returns the peers that can be called. In a large cluster most peers are not called for a long time, so a connection in
-    /// either direction counts as having seen them.
-    fn see_connected(&self, mesh: &Mesh, mut peers: Vec<PeerId>) -> Vec<PeerId> {
+    /// Returns the peers that can be called. Most peers are not called for a long time, so a connection counts as having seen
+    /// them. In a large cluster, an incoming one does too.
+    fn see_connected(&self, mesh: &Mesh, mut peers: Vec<PeerId>, is_large: bool) -> Vec<PeerId> {
         let (mut book, now) = (self.book(), self.env.clock.monotonic());
         peers.retain(|peer| {
             let is_connected = mesh.round_trip(*peer).is_some();
-            if is_connected || mesh.seen_at(*peer).is_some() {
+            if is_connected || (is_large && mesh.seen_at(*peer).is_some()) {
                 book.see(*peer, now);
             }
             is_connected

@@ -3,14 +3,12 @@
 //! Both sides send a ping in every heartbeat interval (a *beat*), regardless of other traffic. Silence then means that
 //! the path is broken or the peer is stuck, even while a block saturates one direction.
 //!
-//! In a large cluster, a connection without calls is pinged only every [`IDLE_INTERVAL`]. A call that is still open at
-//! the next beat restores the normal rate, so a silent peer delays a call by at most one more beat. The two sides need
-//! not agree on the size of the cluster: a side counts silence only after its own pings, to which the other side always
-//! replies. A ping can be stuck behind a large frame, but then the other side has an open call or a partial frame, and
-//! sends pings as well.
+//! A connection without calls is pinged only every [`IDLE_INTERVAL`]. A call that is still open at the next beat restores
+//! the normal rate, so a silent peer delays a call by at most one more beat. The two sides need not agree on the rate: a
+//! side counts silence only after its own pings, to which the other side always replies. A ping can be stuck behind a
+//! large frame, but then the other side has an open call or a partial frame, and sends pings as well.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::sync::Notify;
@@ -22,6 +20,10 @@ use crate::fanout::until_tick;
 
 /// The mean interval between two pings on an idle connection.
 pub(crate) const IDLE_INTERVAL: Duration = Duration::from_secs(30);
+
+/// A new connection is pinged for this many beats even if it is idle, because one sample of the round-trip time may have
+/// been delayed.
+const WARM_UP_BEATS: u32 = 3;
 
 /// A connection may be silent for this many peer timeouts if the peer is still sending on its other connections. On a
 /// full or lossy link, TCP can wait for seconds before it retransmits.
@@ -39,16 +41,14 @@ pub(crate) enum Side {
 /// The state of a connection whose peer accepts infrequent pings.
 pub(crate) struct Idling {
     side: Side,
-    is_large_cluster: Arc<AtomicBool>,
     requested: Notify,
 }
 
 impl Idling {
     /// Returns `None` if a peer of this link version needs a ping at every beat.
-    pub(crate) fn new(version: u16, side: Side, is_large_cluster: &Arc<AtomicBool>) -> Option<Self> {
+    pub(crate) fn new(version: u16, side: Side) -> Option<Self> {
         (version >= SINCE_IDLE_CONNECTIONS).then(|| Idling {
             side,
-            is_large_cluster: Arc::clone(is_large_cluster),
             requested: Notify::new(),
         })
     }
@@ -58,6 +58,7 @@ impl Connection {
     /// Pings until the peer is silent. It counts beats, not time, so that a stall of this node is not blamed on the peer.
     pub(super) async fn watch(&self) -> CloseReason {
         let (mut silent_beats, mut peer_silent_beats) = (0, 0);
+        let mut warm_up_beats = WARM_UP_BEATS;
         loop {
             let last_received_us = self.last_received_us.load(Ordering::Relaxed);
             let peer_bytes = self.remote.meters.received.total_bytes();
@@ -70,7 +71,10 @@ impl Connection {
                 peer_silent_beats = if is_peer_silent { peer_silent_beats + 1 } else { 0 };
             } else {
                 (silent_beats, peer_silent_beats) = (0, 0);
-                self.wait_while_idle().await;
+                warm_up_beats = warm_up_beats.saturating_sub(1);
+                if warm_up_beats == 0 {
+                    self.wait_while_idle().await;
+                }
             }
             let beats_max = self.timing.silent_beats_max();
             if peer_silent_beats >= beats_max || silent_beats >= beats_max.saturating_mul(STALL_FACTOR) {
@@ -88,10 +92,7 @@ impl Connection {
 
     /// Whether pings can be skipped now.
     pub(super) fn is_idle(&self) -> bool {
-        let is_allowed = |idling: &Idling| idling.is_large_cluster.load(Ordering::Relaxed);
-        self.idling.as_ref().is_some_and(is_allowed)
-            && self.window.is_empty()
-            && !self.is_receiving.load(Ordering::Relaxed)
+        self.idling.is_some() && self.window.is_empty() && !self.is_receiving.load(Ordering::Relaxed)
     }
 
     /// Returns when the next ping is due.
@@ -141,8 +142,8 @@ mod tests {
 
     const MINUTE: Duration = Duration::from_secs(60);
 
-    fn connection(simulation: &Simulation, version: u16, side: Side, is_large: bool) -> Connection {
-        let idling = Idling::new(version, side, &Arc::new(AtomicBool::new(is_large)));
+    fn connection(simulation: &Simulation, version: u16, side: Side) -> Connection {
+        let idling = Idling::new(version, side);
         Connection::new(
             simulation.node("node").env(),
             Lane::Control,
@@ -176,14 +177,14 @@ mod tests {
     }
 
     #[test]
-    fn idle_pings_are_rare_only_in_large_clusters_with_new_peers() {
+    fn idle_pings_are_rare_unless_the_peer_needs_them() {
         Simulation::run(1, |simulation| async move {
-            for (version, is_large, expected) in [
-                (VERSION, true, 2..=3),
-                (VERSION, false, 145..=151),
-                (SINCE_IDLE_CONNECTIONS - 1, true, 145..=151),
+            for (version, expected) in [
+                (VERSION, WARM_UP_BEATS + 1..=WARM_UP_BEATS + 2),
+                (SINCE_IDLE_CONNECTIONS, WARM_UP_BEATS + 1..=WARM_UP_BEATS + 2),
+                (SINCE_IDLE_CONNECTIONS - 1, 145..=151),
             ] {
-                let connection = connection(&simulation, version, Side::Dialer, is_large);
+                let connection = connection(&simulation, version, Side::Dialer);
                 let pings = while_open(&connection, respond(&connection, MINUTE)).await;
                 assert!(expected.contains(&pings), "{pings} pings to version {version}");
             }
@@ -193,9 +194,9 @@ mod tests {
     #[test]
     fn listener_pings_at_every_beat_during_a_partial_frame() {
         Simulation::run(2, |simulation| async move {
-            let listener = connection(&simulation, VERSION, Side::Listener, true);
+            let listener = connection(&simulation, VERSION, Side::Listener);
             let peer = async {
-                assert_eq!(respond(&listener, MINUTE).await, 1);
+                assert_eq!(respond(&listener, MINUTE).await, WARM_UP_BEATS);
                 listener.is_receiving.store(true, Ordering::Relaxed);
                 listener.signal_request(Side::Listener);
                 assert!(respond(&listener, MINUTE).await >= 145);
@@ -212,7 +213,7 @@ mod tests {
                 (Side::Dialer, false, 41),
                 (Side::Listener, false, 101),
             ] {
-                let connection = connection(&simulation, VERSION, side, true);
+                let connection = connection(&simulation, VERSION, side);
                 let silent_peer = async {
                     respond(&connection, Duration::from_secs(5)).await;
                     let (number, message) = (0, Message::default());

@@ -8,6 +8,8 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use trellis_env::{Boxed, Env};
 use trellis_link::{Lane, LinkError, Message, Network, PeerId, SINCE_CONDITION, SINCE_PARTS_OF_BLOCKS};
 use trellis_spec::layout::{Partition, Refusal, View};
@@ -19,7 +21,7 @@ use crate::common::limits::Limits;
 use crate::layouts::Layouts;
 use crate::peers::trust::PeerTrust;
 use crate::replica::{Payload, Replica, ReplyWithBody};
-use crate::wire::{decode, encode};
+use crate::wire::{decode, encode, tagged, untagged};
 
 /// Sends requests to nodes. Clones share their state.
 #[derive(Clone)]
@@ -153,6 +155,22 @@ impl Calls {
         reply
     }
 
+    /// Sends a request with a tag that link version `since` introduced, once. Returns `None` without a valid reply within
+    /// `timeout`, which does not count as a sign that the node is unreachable.
+    pub(crate) async fn query<T: DeserializeOwned>(
+        &self,
+        node: NodeId,
+        (tag, since): (u8, u16),
+        request: &(impl Serialize + Sync),
+        timeout: Duration,
+    ) -> Option<T> {
+        let peer = self.peer_of(node).filter(|_| self.supports(node, since))?;
+        let call = self
+            .network
+            .call_since(since, peer, Lane::Control, tagged(tag, request));
+        untagged(tag, &self.env.timeout(timeout, call).await.ok()?.ok()?)
+    }
+
     /// Adopts the newer view for which a node has rejected a request.
     async fn catch_up(&self, node: NodeId, partition: Partition, view: View) {
         if self.layouts().now().newest() < view.hi {
@@ -178,6 +196,17 @@ impl Calls {
     pub fn known_nodes(&self) -> Vec<NodeId> {
         let known_nodes = self.known_nodes.read().unwrap_or_else(PoisonError::into_inner);
         known_nodes.keys().copied().collect()
+    }
+
+    /// The other nodes that any layout names or that are known otherwise.
+    pub(crate) fn other_nodes(&self) -> Vec<NodeId> {
+        let known = self.layouts().now();
+        let members = known.peer.knowledge.newest_first().flat_map(|layout| &layout.members);
+        let mut nodes: Vec<NodeId> = members.map(|member| member.id).chain(self.known_nodes()).collect();
+        nodes.retain(|node| *node != self.me);
+        nodes.sort();
+        nodes.dedup();
+        nodes
     }
 
     /// Whether the node supports the messages of [`crate::health::condition`].

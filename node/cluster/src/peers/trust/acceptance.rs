@@ -9,6 +9,7 @@ use trellis_env::tags::message::RECALL;
 use trellis_link::{Lane, Message, Network, PeerId, SINCE_RECALL};
 use trellis_spec::incarnation::{Position, Start};
 
+use super::rotation::Report;
 use super::{IncarnationState, PeerTrust, REPLY_TIMEOUT};
 use crate::common::limits::Limits;
 use crate::peers::history;
@@ -76,10 +77,10 @@ impl PeerTrust {
 
     /// Greets a peer. A greeting replaces the position that the peer remembers, so the first one follows a check of
     /// that position. Returns `None` if the peer did not reply.
-    pub(super) async fn check_and_greet(&self, network: Arc<dyn Network>, peer: PeerId, commits: u64) -> Option<()> {
+    pub(super) async fn check_and_greet(&self, network: Arc<dyn Network>, peer: PeerId, report: Report) -> Option<()> {
         let is_accepted = self.now().accepted_by.contains(&peer);
         if is_accepted || !self.is_tracked || network.version(peer) < SINCE_RECALL {
-            return self.greet_once(network, peer, commits).await;
+            return self.greet_once(network, peer, report).await;
         }
         let query = Message {
             head: Bytes::from_static(&[RECALL]),
@@ -96,7 +97,7 @@ impl PeerTrust {
             Some(missing) => self.record_and_refuse(peer, missing.commits).await,
             // A position from this directory would make the peer reject the current one, if that returns.
             None if self.is_refused() => {}
-            None => self.greet_once(weak.upgrade()?, peer, commits).await?,
+            None => self.greet_once(weak.upgrade()?, peer, report).await?,
         }
         Some(())
     }

@@ -2,21 +2,43 @@
 //!
 //! In a small cluster, every peer is greeted once per interval. In a large cluster the peers are greeted in rotation,
 //! at most ten per interval. A node does not serve a peer before that peer has accepted it, so such a peer is greeted
-//! ahead of the rotation.
+//! ahead of the rotation. While both nodes are idle (`activity`), most greetings are skipped.
 
 use std::collections::btree_map::Entry;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use tokio::sync::Notify;
 use trellis_link::fanout::{is_large, rotation_rounds, until_tick};
-use trellis_link::{Network, PeerId};
+use trellis_link::{Network, PeerId, SINCE_QUIET_PEERS};
 
 use super::PeerTrust;
 use crate::peers::logs::{locked, persist_periodically};
 
 /// The delay before a failed greeting is retried.
 pub const RETRY: Duration = Duration::from_millis(50);
+
+/// An idle node greets two peers in this many intervals, and no peer more often.
+const IDLE_INTERVALS: u32 = 5;
+
+/// The signals that bring the next greeting of one peer forward.
+#[derive(Default)]
+pub(super) struct Prompts {
+    /// Greets the peer ahead of the rotation.
+    now: Notify,
+    /// Ends the skipping of greetings.
+    soon: Notify,
+}
+
+/// The part of a greeting that changes.
+#[derive(Clone, Copy)]
+pub(super) struct Report {
+    /// The last durable commit.
+    pub(super) commits: u64,
+    /// Whether the peer should greet this node in return.
+    pub(super) is_active: bool,
+}
 
 /// The network and parameters for sending greetings.
 #[derive(Clone)]
@@ -70,8 +92,8 @@ impl PeerTrust {
         for peer in peers {
             let position = u32::try_from(greeted.len()).unwrap_or(u32::MAX);
             if let Entry::Vacant(entry) = greeted.entry(peer) {
-                let trigger = entry.insert(Arc::default()).clone();
-                let greeting = greet_peer(Arc::downgrade(self), greeter.clone(), peer, position, trigger);
+                let prompts = entry.insert(Arc::default()).clone();
+                let greeting = greet_peer(Arc::downgrade(self), greeter.clone(), peer, position, prompts);
                 self.env.spawner.spawn("greet", Box::pin(greeting));
             }
         }
@@ -86,8 +108,15 @@ impl PeerTrust {
         }
         drop(now);
         let greeted = locked(&self.greeted);
-        if let Some(trigger) = greeted.get(&peer).filter(|_| is_large(greeted.len())) {
-            trigger.notify_one();
+        if let Some(prompts) = greeted.get(&peer).filter(|_| is_large(greeted.len())) {
+            prompts.now.notify_one();
+        }
+    }
+
+    /// Greets a peer at its next turn, even if this node is idle.
+    pub(super) fn greet_soon(&self, peer: PeerId) {
+        if let Some(prompts) = locked(&self.greeted).get(&peer) {
+            prompts.soon.notify_one();
         }
     }
 
@@ -112,26 +141,56 @@ impl Schedule {
     }
 }
 
+/// The interval between two greetings of one peer while both nodes are idle. It bounds the time until an idle node
+/// detects a silent peer.
+pub fn idle_interval(every: Duration, peers: usize) -> Duration {
+    every.saturating_mul(IDLE_INTERVALS.saturating_mul(u32::try_from(peers.max(2)).unwrap_or(u32::MAX))) / 2
+}
+
 /// Greets one peer periodically. The task keeps neither the node nor its network alive.
-async fn greet_peer(trust: Weak<PeerTrust>, greeter: Greeter, peer: PeerId, position: u32, trigger: Arc<Notify>) {
+async fn greet_peer(trust: Weak<PeerTrust>, greeter: Greeter, peer: PeerId, position: u32, prompts: Arc<Prompts>) {
     let mut schedule = Schedule {
         every: greeter.every,
         position,
         failures: 0,
     };
+    // The start of the last successful greeting.
+    let (mut greeted, mut is_prompted) = (Duration::ZERO, true);
     while let (Some(trust), Some(network)) = (trust.upgrade(), greeter.network.upgrade()) {
-        schedule.failures = match trust.check_and_greet(network, peer, (greeter.commits)()).await {
-            Some(()) => 0,
-            None => schedule.failures.saturating_add(1),
-        };
-        let peers = locked(&trust.greeted).len();
-        let is_accepted = trust.now().accepted_by.contains(&peer);
-        let clock = trust.env.clock.clone();
-        drop(trust);
-        tokio::select! {
-            biased;
-            () = clock.sleep(schedule.delay(clock.monotonic(), peers, is_accepted)) => {}
-            () = trigger.notified() => schedule.failures = 0,
+        let (clock, peers) = (trust.env.clock.clone(), locked(&trust.greeted).len());
+        let (now, commits) = (clock.monotonic(), (greeter.commits)());
+        let is_active = trust.was_active_since(greeted, commits, greeter.every);
+        let is_accepted = |trust: &PeerTrust| trust.now().accepted_by.contains(&peer);
+        let is_due = is_active
+            || is_prompted
+            || schedule.failures > 0
+            || !is_accepted(&trust)
+            || now.saturating_sub(greeted) >= idle_interval(greeter.every, peers)
+            // An earlier release does not announce its activity.
+            || network.version(peer) < SINCE_QUIET_PEERS
+            || network.round_trip(peer).is_none();
+        if !is_due {
+            drop(network);
+        } else if trust
+            .check_and_greet(network, peer, Report { commits, is_active })
+            .await
+            .is_some()
+        {
+            (greeted, schedule.failures) = (now, 0);
+        } else {
+            schedule.failures = schedule.failures.saturating_add(1);
         }
+        let delay = schedule.delay(clock.monotonic(), peers, is_accepted(&trust));
+        drop(trust);
+        is_prompted = tokio::select! {
+            biased;
+            () = clock.sleep(delay) => prompts.soon.notified().now_or_never().is_some(),
+            () = prompts.now.notified() => {
+                schedule.failures = 0;
+                true
+            }
+            // After a skipped greeting, the peer's turn has already come.
+            () = prompts.soon.notified(), if !is_due => true,
+        };
     }
 }
