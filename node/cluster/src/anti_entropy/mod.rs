@@ -10,6 +10,7 @@
 
 mod corrupt_rows;
 mod derived_rows;
+mod fingerprints;
 pub mod items;
 pub mod references;
 pub(crate) mod scrub;
@@ -92,12 +93,13 @@ impl Repairer {
     async fn schedule_rounds(&self) {
         let delay = Duration::from_millis(self.coordinator.limits.repair_pause_ms) / ROW_ROUNDS_PER_INTERVAL;
         for round in 0.. {
-            let partitions = match round % ROW_ROUNDS_PER_INTERVAL {
-                0 => self.all(),
-                _ => self.coordinator.replica.partitions_of_rows(),
-            };
+            let next_round = self.coordinator.env.clock.sleep(delay);
+            let mut partitions = self.compare_fingerprints().await;
+            if round % ROW_ROUNDS_PER_INTERVAL == 0 {
+                partitions.extend(self.coordinator.replica.partitions_of_blocks());
+            }
             self.repairs().due.add(partitions, Priority::Routine);
-            self.coordinator.env.clock.sleep(delay).await;
+            next_round.await;
         }
     }
 

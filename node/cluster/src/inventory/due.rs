@@ -77,6 +77,18 @@ impl Due {
         })
     }
 
+    /// Takes a partition for a routine check, unless it is waiting or being checked. A partition that becomes due
+    /// meanwhile is skipped by [`Due::take`], so call [`Due::add`] after dropping the guard.
+    pub fn claim(&self, partition: Partition) -> Option<CheckGuard<'_>> {
+        let mut table = self.table();
+        let is_free = !table.waiting.contains_key(&partition) && table.in_progress.insert(partition);
+        is_free.then(|| CheckGuard {
+            due: self,
+            partition,
+            priority: Priority::Routine,
+        })
+    }
+
     /// Removes all waiting partitions except these.
     pub fn retain(&self, partitions: &[Partition]) {
         self.table()

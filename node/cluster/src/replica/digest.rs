@@ -96,19 +96,32 @@ impl Digests<'_> {
 
     async fn tree_of_rows(&self, at: RequestContext, scope: DigestScope) -> Result<Tree, ReplicaError> {
         loop {
-            if let Some(sum) = self.sum_of_rows(at, scope)? {
-                self.replica.durable(sum.written_at).await?;
-                if let DigestScope::Values { .. } = scope {
-                    let held = Count {
-                        amount: sum.value.amount.plus(self.replica.items().item_amount(at.partition)),
-                        ..self.count()
-                    };
-                    self.replica.repairs().copies.record_size(at.partition, held);
-                }
-                return Ok(sum.value.tree);
+            if let Some(tree) = self.known_tree_of_rows(at, scope)? {
+                self.replica.durable(tree.written_at).await?;
+                return Ok(tree.value);
             }
             self.replica.sleep(BETWEEN_STEPS).await;
         }
+    }
+
+    /// The tree of a partition of rows, if its first scan has finished. Also records the size of the partition.
+    pub(super) fn known_tree_of_rows(
+        &self,
+        at: RequestContext,
+        scope: DigestScope,
+    ) -> Result<Option<Versioned<Tree>>, ReplicaError> {
+        let Some(Versioned { value, written_at }) = self.sum_of_rows(at, scope)? else {
+            return Ok(None);
+        };
+        if let DigestScope::Values { .. } = scope {
+            let held = Count {
+                amount: value.amount.plus(self.replica.items().item_amount(at.partition)),
+                ..self.count()
+            };
+            self.replica.repairs().copies.record_size(at.partition, held);
+        }
+        let value = value.tree;
+        Ok(Some(Versioned { value, written_at }))
     }
 
     /// The digest and size of a partition's rows. If the first scan since the start has not finished, advances it by

@@ -6,6 +6,7 @@
 
 pub mod blocks;
 pub mod cells;
+pub(crate) mod changes;
 mod date;
 pub(crate) mod digest;
 pub(crate) mod fencing;
@@ -39,6 +40,7 @@ use trellis_spec::stamp::Stamp;
 use trellis_spec::tombstone::Periods;
 use trellis_storage::{Block, Blocks, BlocksError, Position, Rows, StorageFault, Urgency, Versioned};
 
+use crate::bandwidth::Bandwidth;
 use crate::blocks::block_store::BlockStore;
 use crate::common::keyspace::{CellsError, PartitionEpoch};
 use crate::common::limits::Limits;
@@ -79,6 +81,8 @@ pub struct Replica {
     pub limits: Limits,
     /// The time of the greatest stamp that was accepted here.
     greatest_us: AtomicU64,
+    /// Counts the changes of rows. It starts at the current time, so that it differs after a restart.
+    change_count: AtomicU64,
     /// The log position that must be durable for all rows that syncs have copied.
     pub copied: AtomicU64,
     /// Whether the peers trust this node; `None` if trust is not checked.
@@ -93,6 +97,8 @@ pub struct Replica {
     pub traffic: TrafficHistory,
     /// The node's network, for fetching relayed blocks. The coordinator owns it.
     pub(crate) network: OnceLock<Weak<dyn Network>>,
+    /// The limits and the throughput of this node's links.
+    pub bandwidth: Bandwidth,
 }
 
 impl Replica {
@@ -108,6 +114,7 @@ impl Replica {
         let has_counters = counters::record_start(rows.as_ref())?;
         let greatest_us = AtomicU64::new(0);
         let replica = Replica {
+            change_count: AtomicU64::new(env.clock.wall_us()),
             block_store: BlockStore::new(env.clone(), rows.clone(), blocks),
             env,
             layouts,
@@ -125,6 +132,7 @@ impl Replica {
             events: None,
             traffic: TrafficHistory::default(),
             network: OnceLock::new(),
+            bandwidth: Bandwidth::default(),
         };
         if let Err(error) = replica.enter_format_of_buckets() {
             tracing::warn!(%error, "cannot determine the data format that the buckets need");
@@ -223,6 +231,7 @@ impl Replica {
     /// Records that a row with this stamp was stored.
     pub(crate) fn note_stamp(&self, stamp: Stamp) {
         self.greatest_us.fetch_max(stamp.time, Ordering::Relaxed);
+        self.change_count.fetch_add(1, Ordering::Relaxed);
     }
 
     /// The time of the greatest stamp that was accepted here.

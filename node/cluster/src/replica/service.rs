@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::Serialize;
 use trellis_env::Boxed;
-use trellis_env::tags::message::{CONDITION, EVENTS, GOSSIP, GREETING, RECALL, STORE_FROM, USAGE, WATCHES};
+use trellis_env::tags::message::{BANDWIDTH, CHANGES, CONDITION, EVENTS, GOSSIP, GREETING, RECALL, STORE_FROM, USAGE, WATCHES};
 use trellis_link::{Message, PeerId, Service, VERSION};
 use trellis_s3api::front::note_small_request;
 use trellis_spec::compatibility::Check;
@@ -37,6 +37,14 @@ async fn serve_peer(replica: &Arc<Replica>, from: PeerId, readable: u32, message
     }
     match message.head.split_first() {
         Some((&USAGE, request)) => Box::pin(replica.rows().serve_usage(request)).await,
+        Some((&BANDWIDTH, _)) => {
+            let reply = replica.bandwidth.serve(&replica.env, &message);
+            reply.unwrap_or_else(|| message_of(&CallReply::Failed))
+        }
+        Some((&CHANGES, _)) => {
+            let reply = Box::pin(replica.serve_changes(&message)).await;
+            reply.unwrap_or_else(|| message_of(&CallReply::Failed))
+        }
         Some((&EVENTS, request)) => serve_events(replica, request),
         Some((&WATCHES, request)) => match decode(request) {
             Ok(listen) => message_of(&Box::pin(replica.items().listen(listen)).await),

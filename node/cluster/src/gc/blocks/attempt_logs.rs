@@ -7,7 +7,7 @@ use trellis_spec::register::{Accepted, Cell};
 use trellis_spec::row::{Address, Row, RowKey, VersionedKey};
 use trellis_spec::version::attempts::AttemptLog;
 
-use super::{CONCURRENCY, Collector, LIVE_SAMPLE_RATIO, deleted_with_bucket, has_passed};
+use super::{CONCURRENCY, Collector, deleted_with_bucket, has_passed};
 use crate::blocks::block_store::BlockStoreError;
 use crate::coordinator::versions::attempt_log::LogVerdict;
 use crate::coordinator::{Contention, Coordinator};
@@ -19,6 +19,9 @@ impl Collector {
         partition: Partition,
         rows: Vec<(RowKey, Cell<Row>)>,
     ) -> Result<(), BlockStoreError> {
+        if self.quiet.is_quiet() {
+            return Ok(());
+        }
         let mut candidates = Vec::new();
         for (row, cell) in rows {
             let row = self.coordinator.logical_key(partition, &row);
@@ -36,7 +39,11 @@ impl Collector {
         let (count, coordinator) = (candidates.len() as u64, &*self.coordinator);
         let removals = stream::iter(candidates).map(|(address, held)| remove_if_unused(coordinator, address, held));
         let removals = removals.buffer_unordered(CONCURRENCY);
-        let removed = removals.fold(0, async |sum, removed| sum + u64::from(removed)).await;
+        let outcomes: Vec<Option<bool>> = removals.collect().await;
+        if outcomes.iter().any(Option::is_some) {
+            self.quiet.unsettle();
+        }
+        let removed = outcomes.iter().filter(|outcome| **outcome == Some(true)).count() as u64;
         self.collected.rows += removed;
         self.throttle_removals(removed).await;
         self.throttle_live_checks(count - removed).await;
@@ -45,7 +52,7 @@ impl Collector {
 
     /// Whether the log's writer has finished, and no local row stores its object. A local row can be stale, so some
     /// other logs are examined as well.
-    fn may_be_unused(&self, address: &Address, log: &AttemptLog, written_us: u64) -> Result<bool, BlockStoreError> {
+    fn may_be_unused(&mut self, address: &Address, log: &AttemptLog, written_us: u64) -> Result<bool, BlockStoreError> {
         let deadline_us = self.coordinator.limits.request_deadline_ms.saturating_mul(1000);
         let inquiries = log.inquiries::<NodeRules>(address);
         // The stamps of an attempt and of the log can be far in the future, and then do not indicate an age.
@@ -55,24 +62,23 @@ impl Collector {
             started_us.is_none_or(|time| has_passed(&self.coordinator, time.saturating_add(deadline_us)))
         };
         if !inquiries.iter().all(|inquiry| is_finished(inquiry.until)) {
+            self.quiet.unsettle();
             return Ok(false);
         }
         for inquiry in inquiries.into_iter().rev() {
-            if self.is_referenced_locally(&(inquiry.row, log.object))? {
-                return Ok(self.coordinator.env.random_u64().is_multiple_of(LIVE_SAMPLE_RATIO));
+            if self.is_referenced_locally(&(inquiry.row.clone(), log.object))? {
+                return Ok(self.is_sampled(&inquiry.row));
             }
         }
         Ok(true)
     }
 }
 
-/// `held` is the local copy of the log. If it is stale, the removal's guard fails.
-async fn remove_if_unused(coordinator: &Coordinator, address: Address, held: Accepted<Row>) -> bool {
-    let Some(log) = held.content.live().and_then(Row::attempt_log) else {
-        return false;
-    };
+/// Returns whether the log was removed, or `None` if it is in use. `held` is the local copy of the log. If it is stale, the removal's guard fails.
+async fn remove_if_unused(coordinator: &Coordinator, address: Address, held: Accepted<Row>) -> Option<bool> {
+    let log = held.content.live().and_then(Row::attempt_log)?;
     let proofs = match coordinator.examine_attempts(&address, log, Contention::Yielding).await {
-        LogVerdict::Stored(_) => return false,
+        LogVerdict::Stored(_) => return None,
         LogVerdict::Dead(proofs) => proofs,
         // The version rows of a deleted bucket may never be decided.
         LogVerdict::Undecided => {
@@ -80,11 +86,11 @@ async fn remove_if_unused(coordinator: &Coordinator, address: Address, held: Acc
             for inquiry in log.inquiries::<NodeRules>(&address) {
                 match deleted_with_bucket(coordinator, &inquiry.row, log.object).await {
                     Some(proof) => proofs.push(proof),
-                    None => return false,
+                    None => return Some(false),
                 }
             }
             proofs
         }
     };
-    coordinator.remove_attempt_log(&address, &held, &proofs).await
+    Some(coordinator.remove_attempt_log(&address, &held, &proofs).await)
 }

@@ -15,10 +15,11 @@
 //! Only an [`Inquiry`](trellis_spec::block::Inquiry), or the row of a deleted bucket, proves a version dead. This
 //! module only selects the versions to check. It skips those that can still be proposed, and most of those that the
 //! local row refers to. A sample of the latter is checked anyway, because a replica that missed a deletion can keep the
-//! old row for a long time.
+//! old row for a long time. While no row changes, live versions are not checked again (`quiet`).
 
 mod attempt_logs;
 mod future;
+mod quiet;
 pub mod rate_limit;
 mod rows;
 pub mod unreadable;
@@ -46,6 +47,7 @@ use crate::coordinator::routing::place::Target;
 use crate::inventory::reclaimable;
 use crate::inventory::workers::Worker;
 use future::FutureGarbage;
+use quiet::Quiet;
 use rate_limit::Speed;
 use unreadable::UnreadableSince;
 
@@ -91,6 +93,7 @@ pub struct Collector {
     dead_since: BTreeMap<VersionId, Duration>,
     unreadable: UnreadableSince,
     future: FutureGarbage,
+    quiet: Quiet,
     /// The garbage that cannot be deleted yet in this round.
     found: reclaimable::ReclaimableBlocks,
     collected: CollectionCounts,
@@ -108,6 +111,7 @@ impl Collector {
             dead_since: BTreeMap::new(),
             unreadable: UnreadableSince::default(),
             future: FutureGarbage::default(),
+            quiet: Quiet::default(),
             found: reclaimable::ReclaimableBlocks::default(),
             collected: CollectionCounts::default(),
             took: Duration::ZERO,
@@ -125,6 +129,11 @@ impl Collector {
         loop {
             self.pause().await;
             self.coordinator.pause_until_reconciled(Worker::Collector).await;
+            let counts = match self.speed {
+                Speed::Throttled(_) => quiet::change_counts(&self.coordinator).await,
+                Speed::Urgent => None,
+            };
+            self.quiet.begin(counts, self.coordinator.due_us());
             let collected = self.round().await;
             report(collected);
             if collected != CollectionCounts::default() {
@@ -141,6 +150,7 @@ impl Collector {
         let coordinator = self.coordinator.clone();
         let round = Round::if_clock_is_trusted(&coordinator, Worker::Collector).await;
         let Some(round) = round.filter(|_| coordinator.allows_deletion()) else {
+            self.quiet.unsettle();
             return self.collected;
         };
         round.begin(0);
@@ -151,6 +161,7 @@ impl Collector {
         if let Err(error) = self.walk_all().await {
             tracing::warn!(%error, "garbage collection round failed");
             round.report_error(&error);
+            self.quiet.unsettle();
         }
         round.finish(self.collected.into(), None);
         self.took = coordinator.env.clock.monotonic().saturating_sub(started);
@@ -197,9 +208,10 @@ impl Collector {
     }
 
     async fn walk_references(&mut self) -> Result<(), BlockStoreError> {
-        let mut from = None;
+        let (mut from, mut count) = (None, 0);
         loop {
             let page = self.block_store().references().walk(from, STEP_ROWS)?;
+            count += page.found.len() as u64;
             let versions = page.found.iter().map(|(_, reference)| version_of(reference));
             self.check_versions(versions).await?;
             for (partition, reference) in page.found {
@@ -212,6 +224,7 @@ impl Collector {
             self.throttle_removals(1).await;
         }
         self.found.end_block();
+        self.quiet.count_references(count);
         Ok(())
     }
 
@@ -252,11 +265,16 @@ impl Collector {
                 if self.speed == Speed::Urgent && !is_tracked && self.may_be_replaced(&version)? {
                     early.push(version);
                 }
+                match self.coordinator.is_far_ahead(until) {
+                    true => self.quiet.unsettle(),
+                    false => self.quiet.wake_after(self.passed_us(until)),
+                }
                 continue;
             }
-            if self.is_referenced_locally(&version)?
-                && !self.coordinator.env.random_u64().is_multiple_of(LIVE_SAMPLE_RATIO)
-            {
+            if self.quiet.is_quiet() {
+                continue;
+            }
+            if self.is_referenced_locally(&version)? && !self.is_sampled(&version.0) {
                 continue;
             }
             let replaced_by = self.unreadable.replaced_by(&version);
@@ -280,6 +298,9 @@ impl Collector {
             if !is_record_valid {
                 // The row has changed since the replacement was seen, so the version may have been readable again.
                 self.unreadable.remove(&version);
+            }
+            if !matches!(found, Finding::Alive(_)) {
+                self.quiet.unsettle();
             }
             let proof = match found {
                 Finding::Dead(proof) => Some(proof),

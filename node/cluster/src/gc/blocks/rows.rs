@@ -117,7 +117,7 @@ impl Collector {
                 None => return Ok(None),
             },
         };
-        if !self.known.contains_key(&version) {
+        if !self.known.contains_key(&version) && !self.quiet.is_quiet() {
             let owners = match needed_by {
                 NeededBy::Version { row, until, .. } => Some((vec![row], until)),
                 NeededBy::Upload(upload) => self.finished_upload(&upload).await,
@@ -127,6 +127,9 @@ impl Collector {
                 // The upload was neither completed nor aborted.
                 None => {
                     let dead = super::deleted_with_bucket(&self.coordinator, &version.0, version.1).await;
+                    if dead.is_some() {
+                        self.quiet.unsettle();
+                    }
                     self.known.insert(version.clone(), dead);
                 }
             }
@@ -153,13 +156,10 @@ impl Collector {
     }
 
     /// The owners of the upload's object and its proposal deadline, if no further completion can propose it.
-    async fn finished_upload(&self, upload: &Address) -> Option<(Vec<Address>, u64)> {
+    async fn finished_upload(&mut self, upload: &Address) -> Option<(Vec<Address>, u64)> {
         self.throttle_live_checks(1).await;
-        let found = self
-            .coordinator
-            .read(&Target::of(upload.clone()), Fetch::Head)
-            .await
-            .ok()?;
+        let found = self.coordinator.read(&Target::of(upload.clone()), Fetch::Head).await;
+        let found = found.inspect_err(|_| self.quiet.unsettle()).ok()?;
         let row = found.into_live()?.upload()?.clone();
         let fate = proposed_until::<NodeRules>(&row);
         let recorder = self.coordinator.replica.recorder();

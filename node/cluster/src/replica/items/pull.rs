@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 
 use trellis_env::seeded::NodeRules;
-use trellis_spec::causal::ItemRows;
 use trellis_spec::causal::sync::{SourcePage, SyncStep};
+use trellis_spec::causal::{ItemRows, VersionVector};
 use trellis_spec::quorum::{NodeId, ReplicaSets};
 use trellis_spec::row::{Blob, RowKey};
-use trellis_storage::SpaceClass;
+use trellis_storage::{SpaceClass, Versioned};
 
 use super::ItemReplica;
 use super::Served;
@@ -66,6 +66,14 @@ impl ItemReplica<'_> {
     pub(crate) fn has_writes_of(&self, at: RequestContext, source: &SourceState) -> Result<bool, ReplicaError> {
         self.writing_items(at, |writer| {
             Ok(writer.state.replica.vector().contains_all(source.summary.vector()))
+        })
+    }
+
+    /// The writes that this replica has received; `None` if its items must be compared regardless.
+    pub(crate) fn item_vector(&self, at: RequestContext) -> Result<Option<Versioned<VersionVector>>, ReplicaError> {
+        self.writing_items(at, |writer| {
+            let (value, written_at) = (writer.state.replica.vector().clone(), writer.state.written_at);
+            Ok((!writer.state.needs_sync).then_some(Versioned { value, written_at }))
         })
     }
 

@@ -1,0 +1,108 @@
+//! Skips the checks of live versions while nothing changes, because they would be most of an idle node's traffic.
+//!
+//! A version can die only if a row changes or its deadline passes. If a round finds every version alive, later rounds are
+//! *quiet* until some node stores a row, a deadline passes, or this node's references change. A quiet round still scans
+//! the local disk, but does not query other nodes. Skipping a check can only delay a deletion.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use trellis_link::SINCE_QUIET_PEERS;
+use trellis_spec::quorum::NodeId;
+use trellis_spec::row::Address;
+
+use super::{Collector, LIVE_SAMPLE_RATIO};
+use crate::coordinator::Coordinator;
+use crate::replica::changes::{CHANGES_MESSAGE, ChangesRequest};
+
+/// The time after which a node counts as unreachable.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The change count of each node; `None` if it did not reply.
+pub(super) type ChangeCounts = Vec<(NodeId, Option<u64>)>;
+
+/// Decides whether a round is quiet.
+#[derive(Default)]
+pub(super) struct Quiet {
+    /// The counts before the last full round, unless something has since required another full round.
+    settled: Option<ChangeCounts>,
+    /// The earliest deadline that had not passed in that round.
+    until_us: u64,
+    /// The number of references in the last round.
+    references: u64,
+    is_quiet: bool,
+}
+
+impl Quiet {
+    /// Starts a round at this due date.
+    pub(super) fn begin(&mut self, counts: Option<ChangeCounts>, due_us: u64) {
+        self.is_quiet = counts.is_some() && counts == self.settled && due_us <= self.until_us;
+        if !self.is_quiet {
+            (self.settled, self.until_us) = (counts, u64::MAX);
+        }
+    }
+
+    pub(super) fn is_quiet(&self) -> bool {
+        self.is_quiet
+    }
+
+    /// Makes the next round a full one, because this one has left something open.
+    pub(super) fn unsettle(&mut self) {
+        self.settled = None;
+    }
+
+    /// Makes the first round after this time a full one.
+    pub(super) fn wake_after(&mut self, time_us: u64) {
+        self.until_us = self.until_us.min(time_us);
+    }
+
+    /// Records the number of references that a round has found. A sync can add references of dead versions.
+    pub(super) fn count_references(&mut self, references: u64) {
+        if std::mem::replace(&mut self.references, references) != references {
+            self.unsettle();
+        }
+    }
+}
+
+impl Collector {
+    /// Whether to check a version although the local copy of its row refers to it. Sampling continues in later rounds
+    /// until anti-entropy repair has verified that copy.
+    pub(super) fn is_sampled(&mut self, row: &Address) -> bool {
+        let partition = self.coordinator.place_at(row).partition;
+        if !self.coordinator.replica.repairs().copies.is_in_sync(partition) {
+            self.quiet.unsettle();
+        }
+        self.coordinator.env.random_u64().is_multiple_of(LIVE_SAMPLE_RATIO)
+    }
+}
+
+/// Queries the storage nodes for their change counts. Returns `None` during a layout transition, and if a node runs a
+/// release that has no count.
+pub(super) async fn change_counts(coordinator: &Coordinator) -> Option<ChangeCounts> {
+    let (calls, known) = (&coordinator.calls, coordinator.layouts().now());
+    let (knowledge, mut queries) = (&known.peer.knowledge, Vec::new());
+    let newest = knowledge.newest()?;
+    if newest
+        .partitions()
+        .any(|partition| knowledge.view(partition).lo < newest.version)
+    {
+        return None;
+    }
+    for member in newest.members.iter().filter(|member| member.role.stores()) {
+        if !calls.supports(member.id, SINCE_QUIET_PEERS) {
+            return None;
+        }
+        queries.push(change_count(coordinator, member.id));
+    }
+    Some(join_all(queries).await)
+}
+
+async fn change_count(coordinator: &Coordinator, node: NodeId) -> (NodeId, Option<u64>) {
+    if node == coordinator.me() {
+        return (node, Some(coordinator.replica.change_count()));
+    }
+    let query = coordinator
+        .calls
+        .query(node, CHANGES_MESSAGE, &ChangesRequest::Count, REPLY_TIMEOUT);
+    (node, query.await)
+}

@@ -1,0 +1,102 @@
+//! Cheap checks by which idle nodes find that there is no work for anti-entropy repair or garbage collection.
+//!
+//! A *fingerprint* combines the replies that a replica would give in a comparison of one partition of rows: the root of
+//! its digest tree, and the version vector of its K2V items. One request covers all partitions that two nodes share.
+
+use std::sync::atomic::Ordering;
+
+use serde::{Deserialize, Serialize};
+use trellis_env::boxed;
+use trellis_env::tags::message::CHANGES;
+use trellis_link::{Message, SINCE_QUIET_PEERS};
+use trellis_spec::digest::comparison::DigestScope;
+use trellis_spec::digest::leaves::Digest;
+use trellis_spec::layout::{LayoutMark, Partition, View};
+use trellis_storage::Position;
+
+use super::Replica;
+use super::digest::{BETWEEN_STEPS, Digests};
+use super::fencing::RequestContext;
+use crate::wire::{encode, tagged, untagged};
+
+/// The tag of a [`ChangesRequest`], and the link version that introduced it.
+pub(crate) const CHANGES_MESSAGE: (u8, u16) = (CHANGES, SINCE_QUIET_PEERS);
+/// The number of fingerprints that are computed before other tasks can run.
+const STEP_PARTITIONS: usize = 32;
+
+/// The fingerprints of several partitions. One is `None` if the partition needs a full comparison.
+pub(crate) type Fingerprints = Vec<Option<Digest>>;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum ChangesRequest {
+    /// Requests [`Replica::change_count`].
+    Count,
+    /// Requests `Option<Fingerprints>`, which is `None` if their digest is the expected one.
+    Fingerprints {
+        view: View,
+        newest: LayoutMark,
+        partitions: Vec<Partition>,
+        expected: Digest,
+    },
+}
+
+/// The digest of the encoding of a value.
+pub(crate) fn digest_of(value: &impl Serialize) -> Digest {
+    let mut digest = Digest::default();
+    let hash = blake2b_simd::Params::new()
+        .hash_length(digest.0.len())
+        .hash(&encode(value));
+    digest.0.copy_from_slice(hash.as_bytes());
+    digest
+}
+
+impl Replica {
+    /// A number that changes whenever this node stores a row or restarts.
+    pub(crate) fn change_count(&self) -> u64 {
+        self.change_count.load(Ordering::Relaxed)
+    }
+
+    /// The reply to a message, if it is a [`ChangesRequest`].
+    pub(super) async fn serve_changes(&self, message: &Message) -> Option<Message> {
+        Some(match untagged::<ChangesRequest>(CHANGES, message)? {
+            ChangesRequest::Count => tagged(CHANGES, &self.change_count()),
+            ChangesRequest::Fingerprints {
+                view,
+                newest,
+                partitions,
+                expected,
+            } => {
+                let fingerprints = self.fingerprints(view, newest, &partitions).await;
+                tagged(CHANGES, &Some(fingerprints).filter(|own| digest_of(own) != expected))
+            }
+        })
+    }
+
+    /// The fingerprints of these partitions of rows under one view, once the state that they cover is durable.
+    #[boxed]
+    pub(crate) async fn fingerprints(&self, view: View, newest: LayoutMark, partitions: &[Partition]) -> Fingerprints {
+        let (mut fingerprints, mut position) = (Vec::new(), Position::default());
+        for step in partitions.chunks(STEP_PARTITIONS) {
+            for partition in step {
+                let found = self.fingerprint(RequestContext::of_sync(*partition, view, newest));
+                position = position.max(found.map(|(_, written_at)| written_at).unwrap_or_default());
+                fingerprints.push(found.map(|(fingerprint, _)| fingerprint));
+            }
+            self.sleep(BETWEEN_STEPS).await;
+        }
+        if self.durable(position).await.is_err() {
+            fingerprints.fill(None);
+        }
+        fingerprints
+    }
+
+    /// Errors are left to the full comparison, which reports them.
+    fn fingerprint(&self, at: RequestContext) -> Option<(Digest, Position)> {
+        let tree = Digests { replica: self }
+            .known_tree_of_rows(at, DigestScope::ALL_ROWS)
+            .ok()??;
+        let items = self.items().item_vector(at).ok()??;
+        let fingerprint = digest_of(&(tree.value.root(), items.value));
+        Some((fingerprint, tree.written_at.max(items.written_at)))
+    }
+}
