@@ -32,6 +32,7 @@ pub mod status;
 // The loom tests include some files of this crate, and supply their own `crate::sync`.
 use trellis_env::sync;
 
+pub use api::bandwidth::{BandwidthChange, BandwidthReport, NodeBandwidth};
 pub use api::buckets::{BucketDetails, BucketReport, NamedKey};
 pub use api::clock::ConfirmedDate;
 pub use api::discard::DiscardVersion;
@@ -57,6 +58,7 @@ pub use socket::{SOCKET_FILE, SocketError};
 pub use status::context::{AdminContext, MeasuredFolders, NodeComponents};
 pub use status::disks::{DiskMonitor, Disks};
 pub use status::health::{Cause, HealthReport, RedundancyReport, RedundancyState};
+pub use status::links::{LinkStatus, StatusReport, Uplink};
 pub use status::mismatch::{ClusterSetting, SettingMismatch};
 pub use status::no_role::{NoRole, log_removal};
 pub use status::nodes::{describe_address_conflict, find_nodes, names};

@@ -8,6 +8,7 @@
 //! This crate is internal: its interface can change in any release. Other programs use `trellis-node`.
 
 pub mod anti_entropy;
+pub mod bandwidth;
 pub mod blocks;
 mod changes;
 pub mod common;

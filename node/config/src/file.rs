@@ -3,13 +3,14 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use toml::Spanned;
 use toml::de::{DeTable, Deserializer};
+use trellis_cluster::bandwidth::limit::{InvalidLimit, RATES};
 use trellis_env::text;
 
 use crate::variables::{self, Overlay, Variables};
-use crate::{Config, ConfigError, listen, renamed, web};
+use crate::{BadValue, Config, ConfigError, bad, listen, renamed, web};
 
 /// All sections of a configuration file. Programs can construct a [`Config`], so it cannot gain fields; newer sections are here.
 #[derive(Debug, Clone, PartialEq)]
@@ -19,6 +20,8 @@ pub struct ConfigFile {
     pub node: Config,
     /// The K2V API.
     pub k2v: K2vConfig,
+    /// The limit on background traffic.
+    pub bandwidth: BandwidthConfig,
 }
 
 /// The sections of [`ConfigFile`] that are not in [`Config`]. The keys of both types get their variables automatically.
@@ -26,6 +29,7 @@ pub struct ConfigFile {
 #[serde(default)]
 pub(crate) struct Sections {
     k2v: K2vConfig,
+    bandwidth: BandwidthConfig,
 }
 
 /// The K2V API. It uses the region, limits, access log and certificates of S3.
@@ -36,6 +40,25 @@ pub struct K2vConfig {
     /// The address of the K2V port, which is disabled if unset.
     #[serde(deserialize_with = "listen::deserialize_optional")]
     pub listen: Option<SocketAddr>,
+}
+
+/// The `[bandwidth]` section.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct BandwidthConfig {
+    /// The limit on the data that this node sends to other zones for repairs, migrations and shard moves. 0 means
+    /// unlimited. A limit that an operator sets at run time takes precedence.
+    pub background_bytes_per_s: u64,
+}
+
+impl BandwidthConfig {
+    fn check(&self) -> Result<(), BadValue> {
+        match self.background_bytes_per_s {
+            rate if rate == 0 || RATES.contains(&rate) => Ok(()),
+            rate => Err(bad("bandwidth.background_bytes_per_s", InvalidLimit::Rate(rate))),
+        }
+    }
 }
 
 impl ConfigFile {
@@ -85,6 +108,7 @@ impl ConfigFile {
         let file = Self::from_table(table);
         let mut file = file.map_err(|error| overlay.explain(&error, has_file).unwrap_or_else(|| in_file(error)))?;
         let checked = web::normalize_domains(&mut file.node).and_then(|()| file.node.check());
+        let checked = checked.and_then(|()| file.bandwidth.check());
         checked.map_err(|value| match overlay.variable_of(&value.key) {
             Some(name) => variables::invalid(name, value.problem),
             None => value.into_error(path),
@@ -95,8 +119,9 @@ impl ConfigFile {
     fn from_table(mut table: Spanned<DeTable<'_>>) -> Result<Self, toml::de::Error> {
         let sections = variables::section_names().filter_map(|name| table.get_mut().remove_entry(name));
         let sections: DeTable<'_> = sections.collect();
-        let Sections { k2v } = Sections::deserialize(Deserializer::from(Spanned::new(table.span(), sections)))?;
+        let Sections { k2v, bandwidth } =
+            Sections::deserialize(Deserializer::from(Spanned::new(table.span(), sections)))?;
         let node = Config::deserialize(Deserializer::from(table))?;
-        Ok(ConfigFile { node, k2v })
+        Ok(ConfigFile { node, k2v, bandwidth })
     }
 }

@@ -50,7 +50,7 @@ pub use admin::{ADMIN_PORT, AdminConfig, AdminListen, parse_admin_listen};
 pub use encryption::{DefaultEncryption, EncryptionConfig};
 pub use error::ConfigError;
 pub(crate) use error::{BadValue, bad};
-pub use file::{ConfigFile, K2vConfig};
+pub use file::{BandwidthConfig, ConfigFile, K2vConfig};
 pub(crate) use generate::random_key;
 pub use generate::{
     GenerateError, Generated, Generation, HostsGeneration, generate, generate_for_hosts, write_cluster_secret,

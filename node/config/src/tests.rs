@@ -36,6 +36,7 @@ fn defaults() -> BTreeMap<String, String> {
     collect("s3", &S3Config::default(), &mut keys);
     collect("encryption", &EncryptionConfig::default(), &mut keys);
     collect("links", &LinksConfig::default(), &mut keys);
+    collect("bandwidth", &BandwidthConfig::default(), &mut keys);
     collect("log", &LogConfig::default(), &mut keys);
     collect("limits", &Limits::default(), &mut keys);
     collect("storage", &RowsConfig::default(), &mut keys);

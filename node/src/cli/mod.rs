@@ -4,6 +4,7 @@
 //! on failure and 2 for an invalid command line. Commands with further codes list them in their help.
 
 mod apply;
+mod bandwidth;
 mod bucket;
 mod completions;
 mod config;
@@ -80,6 +81,8 @@ enum Command {
     Salvage(salvage::Salvage),
     #[command(subcommand)]
     Worker(worker::Worker),
+    #[command(subcommand)]
+    Bandwidth(bandwidth::Bandwidth),
     Status(status::Status),
     Wait(wait::Wait),
     Completions(completions::Completions),
@@ -119,6 +122,7 @@ pub fn run_with_commit(commit: Option<&str>) -> ExitCode {
         Command::Repair(repair) => repair.run(),
         Command::Salvage(salvage) => salvage.run(),
         Command::Worker(worker) => worker.run(),
+        Command::Bandwidth(bandwidth) => bandwidth.run(),
         Command::Status(status) => status.run(),
         Command::Wait(wait) => wait.run(),
         Command::Completions(completions) => completions.run(),

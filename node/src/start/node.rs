@@ -14,6 +14,7 @@ use trellis_cluster::folder::{FolderError, NodeFolder, NodeName, check_rows};
 use trellis_cluster::peers::active_layouts::needed_by_layouts;
 use trellis_cluster::trace::{TraceFiles, TraceSettings};
 use trellis_cluster::{self as cluster, Coordinator, LayoutsError, PeerLogs, ReplicaService};
+use trellis_config::BandwidthConfig;
 use trellis_config::membership::discovery::Announcer;
 use trellis_config::membership::joining::Invitations;
 use trellis_config::membership::{Hint, Membership, MembershipConfig};
@@ -140,6 +141,15 @@ impl Node {
 
     /// Like [`Node::start`], and also serves the K2V API if there is a port for it.
     pub fn start_with_k2v(env: &Env, setup: Setup, k2v: Option<Port>) -> Result<Self, StartError> {
+        Self::start_with(env, setup, k2v, &BandwidthConfig::default())
+    }
+
+    pub(crate) fn start_with(
+        env: &Env,
+        setup: Setup,
+        k2v: Option<Port>,
+        bandwidth: &BandwidthConfig,
+    ) -> Result<Self, StartError> {
         let Setup {
             folder,
             layout,
@@ -186,6 +196,7 @@ impl Node {
             limits: settings.limits,
         };
         let builder = NodeBuilder::open(env, parts)?;
+        builder.replica().bandwidth.configure(bandwidth.background_bytes_per_s);
         let wrapping = SecretWrapping::new(cluster_secret.bytes());
         let verified = unrecorded.map(|secret| secret.verify(SecretEvidence::local(builder.replica(), &wrapping)));
         let unverified = verified.transpose().inspect_err(|_| drop(rows.close()))?.flatten();

@@ -6,7 +6,9 @@ use tokio::net::TcpListener;
 use trellis_admin::metrics::MetricsPort;
 use trellis_cluster::first_layout::FirstLayoutState;
 use trellis_cluster::folder::{NodeFolder, read_name};
-use trellis_config::{ADMIN_PORT, AdminListen, Config, ConfigError, K2vConfig, kept_layout};
+use trellis_config::{
+    ADMIN_PORT, AdminListen, BandwidthConfig, Config, ConfigError, ConfigFile, K2vConfig, kept_layout,
+};
 use trellis_env::{Boxed, Env};
 use trellis_s3api::port::Port;
 use trellis_s3api::tls::UnusableCertificate;
@@ -108,6 +110,21 @@ pub async fn start(env: &Env, config: &Config, path: &Path) -> Result<Node, Serv
 
 /// Like [`start`], and also serves the K2V API if it is configured.
 pub async fn start_with_k2v(env: &Env, config: &Config, k2v: &K2vConfig, path: &Path) -> Result<Node, ServerError> {
+    start_with(env, config, k2v, &BandwidthConfig::default(), path).await
+}
+
+/// Like [`start`], with all sections of a configuration file.
+pub async fn start_file(env: &Env, file: &ConfigFile, path: &Path) -> Result<Node, ServerError> {
+    start_with(env, &file.node, &file.k2v, &file.bandwidth, path).await
+}
+
+async fn start_with(
+    env: &Env,
+    config: &Config,
+    k2v: &K2vConfig,
+    bandwidth: &BandwidthConfig,
+    path: &Path,
+) -> Result<Node, ServerError> {
     let report = preflight::run(env.clock.wall_us(), config, path)?;
     report.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     let first = FirstStart::of(config, path)?;
@@ -149,7 +166,7 @@ pub async fn start_with_k2v(env: &Env, config: &Config, k2v: &K2vConfig, path: &
         },
         settings: config.settings(),
     };
-    let node = Node::start_with_k2v(env, setup, k2v_port)?;
+    let node = Node::start_with(env, setup, k2v_port, bandwidth)?;
     if let Err(error) = kept_layout::keep(&config.data_folder, &config.initial_layout) {
         tracing::warn!(%error, "cannot save a reference copy of the initial layout; retrying at the next start");
     }

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use trellis_cluster::events::{self, EventsError, Queue, WebhookConfig};
+use trellis_cluster::health::bandwidth::watch_bandwidth;
 use trellis_cluster::peers::active_layouts::depend_on_active_layouts;
 use trellis_cluster::trace::Recorder;
 use trellis_cluster::{
@@ -221,6 +222,7 @@ impl AssembledNode {
         vec![
             worker("standing", standing),
             worker("gossip", gossip_layouts(coordinator())),
+            worker("bandwidth", watch_bandwidth(coordinator())),
             worker("movers", movers.run()),
             worker("repairer", repairer.run()),
             worker("scrubber", Scrubber::new(coordinator()).run()),

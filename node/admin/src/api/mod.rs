@@ -4,6 +4,7 @@
 //! scope covers the request. All other access keys go through [`owners::route`].
 
 pub(crate) mod actor;
+pub(crate) mod bandwidth;
 mod bucket_keys;
 pub(crate) mod buckets;
 pub(crate) mod clock;
@@ -168,7 +169,9 @@ pub(crate) async fn route(
     let parts: Vec<&str> = path.trim_start_matches('/').split('/').collect();
     let bucket = |name| buckets::named(context, name);
     match (method.clone(), parts.as_slice()) {
-        (Method::GET, ["v1", "status"]) => Ok(to_json(&context.status().await)),
+        (Method::GET, ["v1", "status"]) => Ok(to_json(&context.status_report().await)),
+        (Method::GET, ["v1", "bandwidth"]) => Ok(to_json(&bandwidth::show(context).await?)),
+        (Method::POST, ["v1", "bandwidth"]) => Ok(to_json(&bandwidth::change(context, read(body)?).await?)),
         (Method::GET, ["v1", "traffic"]) => Ok(to_json(&traffic::show(context).await)),
         (Method::GET, ["v1", "workers"]) => Ok(to_json(&cluster_workers(context))),
         (Method::GET, ["v1", "workers", "all"]) => Ok(to_json(&workers(context))),

@@ -33,6 +33,7 @@ const FILES: &[(&str, &[u8])] = files![
     "listing.js"
     "main.js"
     "pages/aliases.js"
+    "pages/bandwidth.js"
     "pages/bucket.js"
     "pages/buckets.js"
     "pages/cluster.js"

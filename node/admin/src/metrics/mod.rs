@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures_util::future::{join, join3};
+use futures_util::future::{join, join4};
 use prometheus_client::encoding::{EncodeLabelSet, prometheus_text};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -38,7 +38,7 @@ use trellis_s3api::front::RequestMetrics;
 use trellis_storage::Inodes;
 
 use crate::layout::{self as layouts, LayoutReport};
-use crate::{AdminContext, Assessment, HealthReport, NodeStatus, StorageStatus, UploadsStatus};
+use crate::{AdminContext, Assessment, HealthReport, NodeStatus, StorageStatus, Uplink, UploadsStatus};
 use gauges::Gauges;
 pub use serving::{MetricsPort, serve};
 
@@ -139,7 +139,7 @@ impl Metrics {
         if let Some(layout) = &snapshot.layout {
             layout::register(&mut gauges, layout);
         }
-        nodes::register(&mut gauges, &snapshot.nodes);
+        nodes::register(&mut gauges, &snapshot.nodes, &snapshot.uplink);
         workers::register(&mut gauges, &snapshot.workers);
         buckets::register(&mut gauges, &snapshot.buckets);
         webhooks::register(&mut gauges, &snapshot.webhooks);
@@ -178,6 +178,7 @@ struct Snapshot {
     /// `None` if the staged changes cannot be read.
     layout: Option<LayoutReport>,
     nodes: Vec<NodeStatus>,
+    uplink: Uplink,
     workers: Vec<WorkerReport>,
     buckets: buckets::BucketFigures,
     webhooks: Vec<WebhookStatus>,
@@ -197,8 +198,13 @@ impl Snapshot {
             let status = context.recent_status().await;
             (status, join(context.health_report(), layouts::show(context)).await)
         };
-        let ((status, (health, layout)), buckets, inodes) =
-            join3(cluster, buckets::collect_figures(context), context.inodes()).await;
+        let ((status, (health, layout)), buckets, inodes, uplink) = join4(
+            cluster,
+            buckets::collect_figures(context),
+            context.inodes(),
+            context.uplink(),
+        )
+        .await;
         let own = status.disks.into_iter().filter(|node| node.id == status.id);
         let lifecycle = context.store().lifecycle_work();
         let rate_limited = metrics.rates.refused().into_iter();
@@ -215,6 +221,7 @@ impl Snapshot {
             layout_version: context.layouts().newest().0,
             layout: layout.ok(),
             nodes: status.nodes,
+            uplink,
             workers: cluster::worker_reports(context.coordinator()),
             buckets,
             webhooks: context.webhooks(),

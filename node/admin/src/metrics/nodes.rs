@@ -3,7 +3,7 @@
 use prometheus_client::encoding::EncodeLabelSet;
 
 use super::gauges::Gauges;
-use crate::{LinkState, NodeRole, NodeStatus};
+use crate::{LinkState, NodeRole, NodeStatus, Uplink};
 
 /// The length of an abbreviated node ID.
 const NODE_DIGITS: usize = 16;
@@ -14,7 +14,7 @@ struct NodeLabels {
     zone: String,
 }
 
-pub(super) fn register(gauges: &mut Gauges<'_>, nodes: &[NodeStatus]) {
+pub(super) fn register(gauges: &mut Gauges<'_>, nodes: &[NodeStatus], uplink: &Uplink) {
     let members = nodes
         .iter()
         .filter(|node| matches!(node.role, NodeRole::Storage | NodeRole::Gateway));
@@ -36,6 +36,21 @@ pub(super) fn register(gauges: &mut Gauges<'_>, nodes: &[NodeStatus]) {
         "node_connections_lost",
         "Number of lost connections to a node",
         others.map(|(member, node)| (member, node.connections_lost)),
+    );
+    let links = || each().filter_map(|(member, node)| Some((member, uplink.to(&node.id)?)));
+    let sent = links().map(|(member, link)| (member, link.sent_bytes));
+    gauges.each_total("node_sent_bytes", "Bytes sent to a node", sent);
+    let received = links().map(|(member, link)| (member, link.received_bytes));
+    gauges.each_total("node_received_bytes", "Bytes received from a node", received);
+    gauges.each(
+        "node_send_capacity_bytes_per_second",
+        "Rate at which blocks were last sent to a node, excluding pauses; omitted until it has been measured",
+        links().filter_map(|(member, link)| Some((member, link.send_capacity_bytes_per_s?))),
+    );
+    gauges.known(
+        "background_limit_bytes_per_second",
+        "Current limit on the background traffic that this node sends to other zones; omitted if there is none",
+        uplink.background_limit_bytes_per_s,
     );
 }
 

@@ -11,6 +11,7 @@ pub mod copies;
 mod descriptors;
 pub(crate) mod disks;
 pub(crate) mod health;
+pub(crate) mod links;
 pub(crate) mod mismatch;
 pub(crate) mod no_role;
 pub(crate) mod nodes;

@@ -4,7 +4,7 @@
 //! until it is done. It supplies what a pure state machine cannot: deadlines, backoff, fresh stamps and the choice of
 //! the nearest replica. A quorum counts only replies that were given under one view.
 
-mod background;
+pub mod background;
 pub mod blocks;
 mod compat;
 mod date;
@@ -64,6 +64,8 @@ pub struct Coordinator {
     pub(crate) scheduler: Scheduler,
     /// Paces and routes the blocks of uploads.
     pub uplink: Uplink,
+    /// The reservations of bandwidth for background transfers.
+    accounts: background::Accounts,
     pub replica: Arc<Replica>,
     pub calls: Calls,
     pub shard_maps: ShardMaps,
@@ -93,6 +95,7 @@ impl Coordinator {
             recovery,
             scheduler: Scheduler::new(env.clone(), limits.block_bytes),
             uplink: Uplink::default(),
+            accounts: background::Accounts::default(),
             dots: Dots::default(),
             listeners: Listeners::new(calls.clone(), limits.request_deadline_ms),
             env,

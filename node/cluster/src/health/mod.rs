@@ -4,6 +4,7 @@
 //! reported so.
 
 pub mod absence;
+pub mod bandwidth;
 pub mod census;
 pub mod condition;
 pub mod format;
@@ -14,5 +15,6 @@ pub mod missing;
 pub(crate) mod missing_blocks;
 pub mod reason;
 pub mod redundancy;
+pub mod time_left;
 pub mod traffic;
 pub mod workers;

@@ -16,6 +16,7 @@ use trellis_spec::quorum::NodeId;
 
 use super::condition::{ConditionReply, Inquiry};
 use super::reason::{NodeReports, Reason, unsynced_reason};
+use super::time_left::estimate_from_bytes;
 use crate::common::amount::Amount;
 use crate::coordinator::Coordinator;
 use crate::gossip::{LayoutRequest, LayoutResponse};
@@ -189,7 +190,7 @@ fn max_skew_us(coordinator: &Coordinator) -> u64 {
 }
 
 /// Combines the reports of all nodes.
-pub fn combine_reports(known: &LayoutSnapshot, reports: NodeReports) -> Redundancy {
+pub fn combine_reports(known: &LayoutSnapshot, mut reports: NodeReports) -> Redundancy {
     let Some(newest) = known.peer.knowledge.newest() else {
         return Redundancy {
             nodes: reports.nodes,
@@ -201,7 +202,8 @@ pub fn combine_reports(known: &LayoutSnapshot, reports: NodeReports) -> Redundan
         .partitions()
         .filter_map(|partition| below(known, newest, partition, &reports))
         .collect();
-    let lacks = lacks(&below, &reports.nodes);
+    let mut lacks = lacks(&below, &reports.nodes);
+    estimate_from_bytes(&mut lacks, &mut reports.conditions);
     let holders = reports.nodes.values().filter(|evidence| evidence.partitions > 0);
     let until = holders.map(|evidence| evidence.whole_until_us).min();
     Redundancy {

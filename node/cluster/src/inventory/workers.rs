@@ -14,6 +14,8 @@ use crate::common::amount::Amount;
 
 /// The progress of runs that are shorter than this is not reported to peers.
 const LONG_S: u64 = 5;
+/// The recent throughput of a worker covers between one and two of these periods.
+const RATE_PERIOD: Duration = Duration::from_secs(30);
 
 /// A background worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -89,7 +91,7 @@ pub struct WorkProgress {
     pub steps: u64,
     /// The number of completed steps.
     pub steps_done: u64,
-    /// The average throughput of the run, in bytes per second.
+    /// The throughput during about the last minute, in bytes per second.
     pub bytes_per_s: u64,
     /// The estimated time until the run finishes.
     pub seconds_left: u64,
@@ -97,14 +99,14 @@ pub struct WorkProgress {
 
 impl WorkProgress {
     /// The progress of the current run, if it is expected to take at least [`LONG_S`].
-    fn of(report: &WorkerReport) -> Option<Self> {
+    fn of(report: &WorkerReport, bytes_per_s: u64) -> Option<Self> {
         let seconds_left = report.seconds_left.filter(|_| report.state == WorkerState::Working)?;
         (report.seconds + seconds_left >= LONG_S).then(|| WorkProgress {
             worker: report.worker.name().to_owned(),
             unit: report.worker.unit().to_owned(),
             steps: report.steps,
             steps_done: report.steps_done,
-            bytes_per_s: report.bytes_per_s,
+            bytes_per_s,
             seconds_left,
         })
     }
@@ -194,6 +196,8 @@ struct Work {
     steps_done: u64,
     done: Amount,
     started: Duration,
+    /// The starts of the previous and the current [`RATE_PERIOD`], with the bytes that were done by then.
+    marks: [(Duration, u64); 2],
     /// The duration of the last run.
     took: Duration,
     runs: u64,
@@ -223,6 +227,7 @@ impl Workers {
             work.paused = None;
             (work.steps, work.steps_done, work.done) = (steps, 0, Amount::default());
             (work.started, work.took) = (now, Duration::ZERO);
+            work.marks = [(now, 0); 2];
         });
     }
 
@@ -317,7 +322,23 @@ impl Workers {
 
     /// The progress of the long runs that are in progress.
     pub(crate) fn long_runs(&self, env: &Env) -> Vec<WorkProgress> {
-        self.report(env).iter().filter_map(WorkProgress::of).collect()
+        let (now, table) = (env.clock.monotonic(), self.table());
+        let progress = |(worker, work): (&Worker, &Work)| {
+            let (since, before) = work.marks[0];
+            let millis = now.saturating_sub(since).as_millis().max(1);
+            let bytes_per_s = u128::from(work.done.bytes.saturating_sub(before)) * 1000 / millis;
+            WorkProgress::of(&work.report(*worker, now), bytes_per_s.try_into().unwrap_or(u64::MAX))
+        };
+        table.iter().filter_map(progress).collect()
+    }
+
+    /// Advances the period of the recent throughput of each worker. It must be called every few seconds.
+    pub(crate) fn sample(&self, now: Duration) {
+        for work in self.table().values_mut() {
+            if now.saturating_sub(work.marks[1].0) >= RATE_PERIOD {
+                work.marks = [work.marks[1], (now, work.done.bytes)];
+            }
+        }
     }
 
     /// The report of one worker, if it has registered or run.

@@ -254,7 +254,7 @@ impl ShardClient<'_> {
         let destination = self.coordinator.place_shard(moving.destination, Spread::Majorities);
         let bytes = encode(&copies).len() as u64;
         for node in destination.sets.members() {
-            self.coordinator.pace_background(node, bytes).await;
+            self.coordinator.pace_background_to(node, bytes).await;
         }
         let Responses { sets, by_node } = self.send_fenced(moving.destination, Request::Copy(copies)).await?;
         let result = |node: NodeId, index: usize| {

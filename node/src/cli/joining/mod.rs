@@ -153,7 +153,8 @@ impl MachineOptions {
                 done
             });
         }
-        let ConfigFile { node: config, k2v, .. } = ConfigFile::load(&installation.config)?;
+        let file = ConfigFile::load(&installation.config)?;
+        let config = &file.node;
         // By default, the log must not bury the output of the command.
         let has_filter = Variables::of_process().is_set("TRELLIS_LOG_FILTER");
         let filter = if has_filter { &config.log.filter } else { "warn" };
@@ -161,7 +162,7 @@ impl MachineOptions {
         runtime.block_on(async {
             let (mut signals, reloads) = (Signals::listen()?, Reloads::listen()?);
             let env = Env::real();
-            let start = server::start_with_k2v(&env, &config, &k2v, &installation.config);
+            let start = server::start_file(&env, &file, &installation.config);
             let Some(started) = signals.or_start(start).await else {
                 return Ok(());
             };

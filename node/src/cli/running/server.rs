@@ -45,7 +45,7 @@ impl Server {
     async fn serve(&self, config: ConfigFile, path: &Path) -> CliResult {
         let (mut signals, reloads) = (Signals::listen()?, Reloads::listen()?);
         let env = Env::real();
-        let start = server::start_with_k2v(&env, &config.node, &config.k2v, path);
+        let start = server::start_file(&env, &config, path);
         let Some(started) = signals.or_start(start).await else {
             return Ok(());
         };

@@ -9,16 +9,17 @@ mod work;
 use std::path::Path;
 
 use clap::Args;
+use serde::Deserialize;
 use trellis_admin::layout::Transition;
 use trellis_admin::{
     self as admin, Assessment, BlockFolderStatus, HealthState, LayoutStatus, LegacyVerdict, LinkState, NoRole,
-    NodeRole, NodeStatus, StorageStatus, Verdict, describe_address_conflict,
+    NodeRole, NodeStatus, StatusReport, StorageStatus, Uplink, Verdict, describe_address_conflict,
 };
 use trellis_storage::{FolderState, WriteAdmission};
 
 use super::names::Names;
 use super::terminal::admin::AdminArgs;
-use super::terminal::output::{Exit, bytes, counted, quoted, short, span, table};
+use super::terminal::output::{Exit, bit_rate, bytes, counted, quoted, short, span, table};
 use super::{CliResult, shards};
 
 /// Show the health of the cluster: the verdict, replication, connections to other nodes, and the disks of all nodes.
@@ -51,9 +52,16 @@ impl Status {
     pub(super) fn run(self) -> CliResult {
         let admin = self.admin;
         admin.with_node(async |mut node| {
-            let status: admin::Status = node.get("/v1/status").await?;
-            admin.print(&status, |status| to_text(status, &admin.options()))?;
-            match LegacyVerdict::of(&status) {
+            // A flattened `Status` cannot be deserialised, because it has maps with numeric keys.
+            let json: serde_json::Value = node.get("/v1/status").await?;
+            let report = StatusReport {
+                status: admin::Status::deserialize(&json)?,
+                uplink: Uplink::deserialize(&json)?,
+            };
+            admin.print(&report, |report| {
+                to_text(&report.status, &report.uplink, &admin.options())
+            })?;
+            match LegacyVerdict::of(&report.status) {
                 _ if admin.is_json() => Ok(()),
                 LegacyVerdict::Well => Ok(()),
                 LegacyVerdict::Ailing => Err(Exit(EXIT_DEGRADED).into()),
@@ -63,7 +71,7 @@ impl Status {
     }
 }
 
-fn to_text(status: &admin::Status, options: &str) -> String {
+fn to_text(status: &admin::Status, uplink: &Uplink, options: &str) -> String {
     let (layout, storage) = (&status.layout, &status.storage);
     let names = Names::of(&status.nodes);
     let writable = storage.free_bytes.saturating_sub(storage.min_free_bytes);
@@ -75,7 +83,7 @@ fn to_text(status: &admin::Status, options: &str) -> String {
     // Suggest a role only for a healthy node, because an unhealthy one may never be able to have a role again.
     let is_healthy = status.health.state == HealthState::Well;
     let next = me.filter(|_| is_healthy).and_then(|me| without_role(me, options));
-    let rows = status.nodes.iter().map(node_row);
+    let rows = status.nodes.iter().map(|node| node_row(node, uplink));
     let nodes = table(
         [
             "NODE",
@@ -86,6 +94,8 @@ fn to_text(status: &admin::Status, options: &str) -> String {
             "LATENCY",
             "LAST SEEN",
             "DISCONNECTS",
+            "SENDING",
+            "RECEIVING",
         ],
         rows,
     );
@@ -107,7 +117,7 @@ fn to_text(status: &admin::Status, options: &str) -> String {
 data     {folder}
 health   {health}
 layout   {number}: {partitions} partitions, {replicas} each{moving}{too_few}
-replicas {copies}{work}{moves}
+replicas {copies}{work}{moves}{limit}
 storage  log {log}, index {index}, blocks {blocks}; {free} free (excluding a reserve of {min_free}), {taking}; start {start}{returning}{folders}
 uploads  {uploads}{webhooks}{upgrade}
 
@@ -125,6 +135,7 @@ uploads  {uploads}{webhooks}{upgrade}
         copies = copies::copies(status, &names, options),
         work = work::work(&status.work, &names),
         moves = shards::moves(status.moves.as_deref().unwrap_or_default(), &names),
+        limit = uplink.background_limit_bytes_per_s.map_or_else(String::new, background_limit),
         disks = disks::table_of(&status.disks, &names),
         uploads = uploads::uploads(status.uploads.as_ref()),
         webhooks = webhooks::webhooks(&status.webhooks),
@@ -274,7 +285,15 @@ fn taking(storage: &StorageStatus) -> &'static str {
     }
 }
 
-fn node_row(node: &NodeStatus) -> [String; 8] {
+fn background_limit(bytes_per_s: u64) -> String {
+    format!(
+        "\nlimit    this node sends at most {} of background traffic to other zones",
+        bit_rate(bytes_per_s)
+    )
+}
+
+fn node_row(node: &NodeStatus, uplink: &Uplink) -> [String; 10] {
+    let link = uplink.to(&node.id);
     let none = || "-".to_owned();
     [
         short(&node.id).to_owned(),
@@ -288,6 +307,8 @@ fn node_row(node: &NodeStatus) -> [String; 8] {
         node.round_trip_ms.map_or_else(none, |time| format!("{time:.1} ms")),
         node.last_heard_ms.map_or_else(none, |time| format!("{time} ms ago")),
         node.connections_lost.to_string(),
+        link.map_or_else(none, |link| bit_rate(link.sent_bytes_per_s)),
+        link.map_or_else(none, |link| bit_rate(link.received_bytes_per_s)),
     ]
 }
 

@@ -90,6 +90,17 @@ pub(crate) fn bytes(count: u64) -> String {
     format!("{}.{} {}", tenths / 10, tenths % 10, UNITS[unit])
 }
 
+/// Formats a rate in bits per second, the unit of Internet connections.
+pub(crate) fn bit_rate(bytes_per_s: u64) -> String {
+    let bits = u128::from(bytes_per_s) * 8;
+    let (tenths, unit) = match bits {
+        ..1_000_000 => (bits / 100, "kbit/s"),
+        1_000_000..1_000_000_000 => (bits / 100_000, "Mbit/s"),
+        _ => (bits / 100_000_000, "Gbit/s"),
+    };
+    format!("{}.{} {unit}", tenths / 10, tenths % 10)
+}
+
 /// Formats a number of rows and blocks, with their size.
 pub(crate) fn amount(amount: &Amount) -> String {
     let counted = [(amount.rows, "row"), (amount.blocks, "block")];

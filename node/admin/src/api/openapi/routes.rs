@@ -2,6 +2,7 @@
 
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::{Map, Value};
+use trellis_cluster::bandwidth::limit::BandwidthLimits;
 use trellis_cluster::events::{DroppedEvents, QueuedEvent, WebhookQueue};
 use trellis_cluster::{LossReport, WorkerReport};
 use trellis_store::{KeySummary, RestorePage, RestoreRequest, SecretSummary, ShardReport};
@@ -15,11 +16,11 @@ use crate::api::traffic::Traffic;
 use crate::layout::{Applied, Apply, Change, Force, ForceReport, History, LayoutReport, Preview, StagedReport};
 use crate::schemas::{Consistency, Quota, Rate};
 use crate::{
-    BucketDocuments, BucketReport, BucketSummary, ConfirmLifecycle, DiscardVersion, Documents, Exposure, ForgetNode,
-    ForgottenNode, ImportCheck, ImportState, ImportedSecret, InvitationResponse, KeySecret, Me, MergeShards, NewAlias,
-    NewBucket, NewBucketKey, NewImportedKey, NewInvitation, NewKeyEnd, NewKeyName, NewKeyRights, NewNode, NewRight,
-    NewSecret, NewToken, NewVersioning, NodeStatus, ObjectLock, PurgePage, PurgeRequest, SplitShard, Status,
-    TokenSecret, TokenSummary, VersioningReport,
+    BandwidthChange, BandwidthReport, BucketDocuments, BucketReport, BucketSummary, ConfirmLifecycle, DiscardVersion,
+    Documents, Exposure, ForgetNode, ForgottenNode, ImportCheck, ImportState, ImportedSecret, InvitationResponse,
+    KeySecret, Me, MergeShards, NewAlias, NewBucket, NewBucketKey, NewImportedKey, NewInvitation, NewKeyEnd,
+    NewKeyName, NewKeyRights, NewNode, NewRight, NewSecret, NewToken, NewVersioning, NodeStatus, ObjectLock, PurgePage,
+    PurgeRequest, SplitShard, StatusReport, TokenSecret, TokenSummary, VersioningReport,
 };
 
 type SchemaFn = fn(&mut SchemaGenerator) -> Schema;
@@ -172,10 +173,16 @@ fn buckets() -> Vec<Route> {
 
 fn cluster() -> Vec<Route> {
     vec![
-        get::<Status>(
+        get::<StatusReport>(
             "/v1/status",
             "Get the status of the node and the cluster (`trellis status --json`)",
         ),
+        get::<BandwidthReport>(
+            "/v1/bandwidth",
+            "Get the limits on background traffic, and the throughput of the links between nodes",
+        ),
+        post::<BandwidthLimits>("/v1/bandwidth", "Set or remove a limit on background traffic")
+            .body::<BandwidthChange>(),
         get::<Traffic>(
             "/v1/traffic",
             "Get the client traffic of the cluster during the last hour",

@@ -17,6 +17,7 @@ import { bytes, shortId, some } from "./text.js";
  * @typedef {{ id: string, version: string, uptime_seconds: number, overall: { state: Verdict, problems: Problem[] }, nodes: Node[], disks: NodeDisks[],
  *   copies: { state: "full" | "lacking", partitions: number, partitions_below: number, worst_missing: number, missing: Missing,
  *     seconds_left: number | null },
+ *   work: { id: string, work: { worker: string, bytes_per_s: number, seconds_left: number }[] }[],
  *   layout: { version: number, replication_factor: number, transition: Transition },
  *   uploads: { unfinished: number, bytes: number } | null }} Status
  */

@@ -15,6 +15,13 @@ export function bytes(count) {
   return `${(tenths / 10).toFixed(1)} ${UNITS[unit]}`;
 }
 
+/** A rate in bits per second, the unit of Internet connections. @param {number} bytesPerSecond */
+export function bitRate(bytesPerSecond) {
+  const bits = bytesPerSecond * 8;
+  const [size, unit] = bits < 1e6 ? [1e3, "kbit/s"] : bits < 1e9 ? [1e6, "Mbit/s"] : [1e9, "Gbit/s"];
+  return `${(Math.floor((bits * 10) / size) / 10).toFixed(1)} ${unit}`;
+}
+
 /** Rounded down, so that only a finished task shows 100%. @param {number} done @param {number} all */
 export const percent = (done, all) => `${all ? Math.floor((done * 100) / all) : 100}%`;
 

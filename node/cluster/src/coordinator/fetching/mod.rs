@@ -17,8 +17,10 @@ use trellis_link::{Lane, SINCE_FRAGMENTS};
 use trellis_spec::quorum::NodeId;
 
 use super::Coordinator;
+use super::background::Admission;
 use super::quorum::calls::Calls;
 use super::quorum::transfer::{OVERTAKEN_BYTES, PROGRESS_MIN_BYTES_PER_S, ProgressWatch, bytes_at};
+use crate::bandwidth::budget::TransferSize;
 pub use blocks::Verifier;
 pub use scheduler::Download;
 pub(crate) use scheduler::Scheduler;
@@ -81,14 +83,23 @@ impl Coordinator {
     /// allows it.
     pub(crate) async fn fetch_in_background<'a, T>(
         &'a self,
-        sources: Vec<Source>,
+        mut sources: Vec<Source>,
         bytes: u64,
         request: impl Fn(NodeId) -> Boxed<'a, SizedReply<T>> + Send + 'a,
     ) -> Fetch<'a, T> {
-        let first = sources.iter().min_by_key(|source| source.rank);
-        let prepaid = first.map(|source| source.node);
-        if let Some(node) = prepaid {
-            self.pace_background(node, bytes).await;
+        let size = match self.scheduler.is_short(bytes) {
+            true => TransferSize::Small,
+            false => TransferSize::Large,
+        };
+        let best = sources.iter().map(|source| source.rank).min();
+        let best = sources.iter().filter(|source| Some(source.rank) == best);
+        let best: Vec<NodeId> = best.map(|source| source.node).collect();
+        let (admitted, prepaid) = match self.admit_background(best, bytes, size).await {
+            Admission::Unlimited(nodes) => (nodes, None),
+            Admission::Reserved(node) => (vec![node], Some(node)),
+        };
+        for source in &mut sources {
+            source.rank.is_unreserved = !admitted.contains(&source.node);
         }
         let mut fetch = Fetch::new(self, sources, self.scheduler.background(bytes), request);
         fetch.prepaid = prepaid;
@@ -296,8 +307,7 @@ impl<'a, T> Fetch<'a, T> {
 
     /// Charges received data to the limit on background traffic, less the prepaid amount.
     async fn charge(&mut self, node: NodeId, bytes: u64) {
-        let (coordinator, calls) = (self.coordinator, &self.coordinator.calls);
-        let prepaid = (self.prepaid).take_if(|paid| calls.is_in_own_zone(*paid) == calls.is_in_own_zone(node));
+        let (coordinator, prepaid) = (self.coordinator, self.prepaid.take_if(|paid| *paid == node));
         let prepaid_bytes = prepaid.map_or(0, |_| self.demand.bytes);
         if bytes > prepaid_bytes {
             coordinator.pace_background(node, bytes - prepaid_bytes).await;

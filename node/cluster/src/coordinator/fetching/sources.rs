@@ -23,6 +23,8 @@ pub(super) struct Rank {
     /// Whether the node probably does not have the data.
     is_unlikely: bool,
     locality: Locality,
+    /// Whether the limit on background traffic has admitted another source, but not this one.
+    pub(super) is_unreserved: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -53,6 +55,7 @@ impl Coordinator {
                 is_disconnected: round_trip.is_none(),
                 is_unlikely: !is_likely(node),
                 locality,
+                is_unreserved: false,
             };
             Source { node, rank, round_trip }
         };

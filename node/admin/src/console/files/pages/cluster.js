@@ -4,6 +4,7 @@ import { called, DISK, isDiskFine, isUp, LINK, offers, POLL_SECONDS } from "../h
 import { admin } from "../session.js";
 import { bytes, duration, parseBytes, percent, shortId, some } from "../text.js";
 import { Copyable, Dialog, FormDialog, html, Live, Meter, Name, useDialog, useLoad } from "../ui.js";
+import { Bandwidth } from "./bandwidth.js";
 import { Staged } from "./staged.js";
 
 /**
@@ -45,6 +46,7 @@ export function Cluster({ status }) {
         <${Staged} layout=${layout} reload=${reload} />
       </div>
     <//>
+    <${Bandwidth} layout=${layout} status=${status.value} />
     ${dialog.invite && html`<${InviteDialog} layout=${layout} open=${open} onClose=${close} />`}
     ${dialog.command && html`<${CommandDialog} command=${dialog.command} onClose=${close} />`}
     ${dialog.role && html`<${RoleDialog} node=${dialog.role} layout=${layout} stage=${stage} onClose=${close} />`}

@@ -1,0 +1,46 @@
+//! Estimates the remaining time of a repair or a migration from the missing bytes and the recent throughput.
+//!
+//! A worker's own estimate counts partitions, although some need no copying and others take hours on a slow link.
+
+use std::collections::BTreeMap;
+
+use trellis_spec::quorum::NodeId;
+
+use super::condition::ConditionReply;
+use super::reason::Reason;
+use super::redundancy::MissingCopies;
+use crate::common::amount::Amount;
+use crate::inventory::workers::Worker;
+
+/// The workers that copy data, and the reasons for missing data that each of them resolves.
+const COPIERS: [(Worker, &[Reason]); 2] = [
+    (Worker::Migration, &[Reason::Syncing]),
+    (Worker::Comparison, &[Reason::Missed, Reason::Comparing]),
+];
+
+/// Replaces the estimates of the nodes that are copying blocks.
+pub fn estimate_from_bytes(lacks: &mut [MissingCopies], conditions: &mut BTreeMap<NodeId, ConditionReply>) {
+    for (node, reply) in conditions {
+        let ConditionReply::Condition(condition) = reply else {
+            continue;
+        };
+        for (worker, reasons) in COPIERS {
+            let Some(work) = condition.work.iter_mut().find(|work| work.worker == worker.name()) else {
+                continue;
+            };
+            let is_resolved = |lack: &MissingCopies| lack.node == *node && reasons.contains(&lack.why);
+            let resolved = lacks.iter().filter(|lack| is_resolved(lack));
+            let missing = resolved.fold(Amount::default(), |sum, lack| sum.plus(lack.missing.at_least));
+            if missing.blocks > 0 && work.bytes_per_s > 0 {
+                work.seconds_left = missing.bytes.div_ceil(work.bytes_per_s);
+                for lack in lacks.iter_mut().filter(|lack| lack.node == *node) {
+                    lack.left_s = match is_resolved(lack) {
+                        true => Some(work.seconds_left),
+                        // The node's other partitions are verified after the copying.
+                        false => lack.left_s.map(|left_s| left_s.max(work.seconds_left)),
+                    };
+                }
+            }
+        }
+    }
+}
