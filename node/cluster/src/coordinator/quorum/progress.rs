@@ -104,13 +104,17 @@ impl Calls {
         lanes.map(Progress::total_bytes).sum()
     }
 
-    /// Whether a quorum is connected, and some replica is behind a slow link.
+    /// Whether a quorum is connected, and the link to some replica is slow in either direction.
     fn has_slow_quorum(&self, place: &Place) -> bool {
         let vote = |member| match place.node_of(member) {
             node if node == self.me || self.round_trip_to(node).is_some() => Vote::Yes,
             _ => Vote::No,
         };
-        let is_slow = |member| self.slow_rate(place.node_of(member)).is_some();
+        let is_slow = |member| {
+            let node = place.node_of(member);
+            let received = self.traffic(node).received.bytes_per_second;
+            self.slow_rate(node).is_some() || received.is_some_and(|rate| rate < SLOW_BYTES_PER_S)
+        };
         place.sets.verdict(vote) == Verdict::Reached && place.sets.members().into_iter().any(is_slow)
     }
 }

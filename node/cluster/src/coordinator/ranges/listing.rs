@@ -121,15 +121,23 @@ impl Coordinator {
     }
 
     async fn scan_in_time<V: Listable>(&self, span: &Span, counted: ReplyFilter) -> Result<Listed<V>, ClusterError> {
-        let limit = Duration::from_millis(self.limits.request_deadline_ms);
-        let scanned = self.env.timeout(limit, self.scan(span, counted)).await;
-        scanned.map_err(|_| ClusterError::Unreached)?
+        let place = self.place_row(&span.placement, &span.from, Spread::Majorities);
+        let deadline = self.deadline_at(&place);
+        tokio::select! {
+            biased;
+            scanned = self.scan(place, span, counted) => scanned,
+            () = deadline => Err(ClusterError::Unreached),
+        }
     }
 
     /// Reads one shard after the other until the page is full. All replies for one shard are given under one view and
     /// map.
-    async fn scan<V: Listable>(&self, span: &Span, counted: ReplyFilter) -> Result<Listed<V>, ClusterError> {
-        let mut place = self.place_row(&span.placement, &span.from, Spread::Majorities);
+    async fn scan<V: Listable>(
+        &self,
+        mut place: Place,
+        span: &Span,
+        counted: ReplyFilter,
+    ) -> Result<Listed<V>, ClusterError> {
         let (mut rest, mut lower, mut shards) = (None, None, 1);
         loop {
             let (listed, has_shard_ended) = match self.scan_at(&place, rest.as_ref().unwrap_or(span), counted).await {

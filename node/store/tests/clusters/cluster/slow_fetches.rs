@@ -312,6 +312,36 @@ fn sync_of_large_items_finishes_from_sources_that_share_an_uplink() {
 }
 
 #[test]
+fn reads_of_inline_bodies_and_large_items_outlast_the_request_deadline() {
+    Simulation::run(12, |simulation| async move {
+        let cluster = Cluster::start(&simulation, 4, 3).await;
+        cluster.put_inline_objects("", 64).await;
+        let item = ItemKey {
+            partition: "p".to_owned(),
+            sort: "k".to_owned(),
+        };
+        for tag in 0..2 {
+            let (key, value) = (item.clone(), Some(distinct_body(tag, MIB)));
+            let write = ItemWrite {
+                key,
+                token: None,
+                value,
+            };
+            let store = &cluster.nodes[0].store;
+            store.write_items(&cluster.bucket, vec![write]).await.unwrap();
+        }
+        simulation.sleep(2 * SECOND).await;
+        cluster.slow_down_uplinks();
+        let names: Vec<String> = (0..64).map(|number| format!("{number}")).collect();
+        for body in join_all(names.iter().map(|name| cluster.get(FOURTH, name))).await {
+            assert_eq!(body.unwrap().len(), INLINE_MAX_BYTES);
+        }
+        let read = cluster.nodes[FOURTH].store.read_item(&cluster.bucket, &item).await;
+        assert_eq!(read.unwrap().unwrap().values.len(), 2);
+    });
+}
+
+#[test]
 fn repair_fetches_each_block_and_inline_body_once() {
     Simulation::run(11, |simulation| async move {
         let mut cluster = Cluster::three(&simulation).await;
