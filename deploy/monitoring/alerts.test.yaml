@@ -113,6 +113,18 @@ tests:
           - { labels: '{alertname="TrellisBlockDiskFull", instance="a", folder="/mnt/b"}', value: 1 }
           - { labels: '{alertname="TrellisDiskFull", instance="b"}', value: 1 }
 
+  - name: a read-only data directory is not reported as full
+    interval: 1m
+    input_series:
+      - { series: 'trellis_takes_new_data{instance="a"}', values: "0x20" }
+      - { series: 'trellis_disk_full{instance="a", folder="/data"}', values: "0x20" }
+      - { series: 'trellis_disk_in_use{instance="a", folder="/data"}', values: "0x20" }
+    promql_expr_test:
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="TrellisDiskAway", instance="a"}', value: 1 }
+
   - name: a webhook that fails until its queue is full, and one that fails briefly
     interval: 1m
     input_series:

@@ -90,7 +90,7 @@ groups:
           runbook: "`trellis status` lists the affected objects; offline nodes and disks may still have the blocks: docs/operate/recovery.md"
 
       - alert: TrellisDiskFull
-        expr: trellis_takes_new_data == 0
+        expr: trellis_takes_new_data == 0 unless on (instance) max by (instance) (trellis_disk_full) == 0
         for: 5m
         labels: { severity: critical }
         annotations:

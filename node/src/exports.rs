@@ -118,6 +118,7 @@ pub mod cluster {
     pub use trellis_cluster::PeerTrust as Standing;
     #[doc(hidden)]
     pub use trellis_cluster::PurgeCounts as Forgot;
+    pub use trellis_cluster::ReleasedError as ClusterError;
     #[doc(hidden)]
     pub use trellis_cluster::RepairState as Repairs;
     #[doc(hidden)]
@@ -133,10 +134,10 @@ pub mod cluster {
     #[doc(hidden)]
     pub use trellis_cluster::elector_request as asked_of_elector;
     pub use trellis_cluster::{
-        Absence, Amount, BlockError, Changes, ClusterError, CollectionCounts, Collector, Condition, ConditionReply,
-        Coordinator, CopyCounter, CorruptRows, Count, Dates, DecodeError, DiskContents, DiskProbe, DiskReport,
-        DiskState, ElectError, ElectionResult, Fenced, Found, Gatekeeper, IncarnationState, LayoutSnapshot, Layouts,
-        LayoutsError, LimitError, Limits, Listed, LostObject, LostObjects, Migrator, Missing, MissingCopies, Overruled,
+        Absence, Amount, BlockError, Changes, CollectionCounts, Collector, Condition, ConditionReply, Coordinator,
+        CopyCounter, CorruptRows, Count, Dates, DecodeError, DiskContents, DiskProbe, DiskReport, DiskState,
+        ElectError, ElectionResult, Fenced, Found, Gatekeeper, IncarnationState, LayoutSnapshot, Layouts, LayoutsError,
+        LimitError, Limits, Listed, LostObject, LostObjects, Migrator, Missing, MissingCopies, Overruled,
         PartitionWork, PeerLogs, PeerTrust, PurgeCounts, Reason, Redundancy, RepairState, Repairer, Replica,
         ReplicaReport, ReplicaService, SINCE_ANNOTATIONS, SINCE_AUTHENTICATED_ENCRYPTION, SINCE_CONTENT_ADDRESSING,
         SINCE_ENTRIES, SINCE_EXTENDED_ROWS, SINCE_ITEMS, SINCE_SHARDS, SINCE_VERSIONING, Scrubber, Span, SurvivingRows,

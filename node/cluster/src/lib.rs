@@ -56,7 +56,7 @@ pub use coordinator::rows::local::{LocalRow, Replicas};
 pub use coordinator::rows::operations::{ClusterError, Found};
 pub use coordinator::versions::attempt_log::{AttemptLogs, LogUse, LogVerdict};
 pub use coordinator::versions::{KeyCommand, KeyOptions, KeyOutcome, KeyResult, KeyTarget};
-pub use coordinator::{Contention, Coordinator};
+pub use coordinator::{Contention, Coordinator, ReleasedError};
 pub use event_peers::EventPeers;
 pub use gc::blocks::{CollectionCounts, Collector, deleted_with_bucket};
 pub use gc::missing::{find_missing_keys, recheck_missing_keys};

@@ -66,6 +66,8 @@ pub(crate) async fn change(
         guard: before.map_or(Guard::Absent, Guard::MadeBy),
         content: text.map_or(Content::Tombstone, |text| Content::Value(Row::Entry(Entry { text }))),
     };
-    let swapped = coordinator.swap(&target, coordinator.fresh_op(), swap, u64::MAX).await;
+    let swapped = coordinator
+        .swap_row(&target, coordinator.fresh_op(), swap, u64::MAX)
+        .await;
     Ok(matches!(swapped.map_err(write_failed)?, Swapped::Written(_)))
 }

@@ -260,19 +260,6 @@ impl Gatekeeper for ClusterStore {
     }
 }
 
-impl ClusterStore {
-    /// Replaces a report of a full disk with the real cause, if this node's row store rejects writes for another
-    /// reason.
-    fn explain<T>(&self, written: Result<T, StoreError>) -> Result<T, StoreError> {
-        if matches!(written, Err(StoreError::StorageFull))
-            && let Some(cause) = self.coordinator.replica.rows_fault()
-        {
-            return Err(StoreError::Unavailable(format!("cannot write metadata: {cause}")));
-        }
-        written
-    }
-}
-
 /// Converts a failed read of rows into the error for the client.
 fn read_failed(error: ClusterError) -> StoreError {
     match error {
@@ -281,6 +268,7 @@ fn read_failed(error: ClusterError) -> StoreError {
         }
         ClusterError::Gated => StoreError::SlowDown,
         ClusterError::Full => StoreError::StorageFull,
+        ClusterError::Unwritable(_) => StoreError::Unavailable(error.to_string()),
         ClusterError::Clock => StoreError::Unavailable("this node's clock is skewed".to_owned()),
     }
 }
@@ -289,6 +277,10 @@ fn read_failed(error: ClusterError) -> StoreError {
 fn write_failed(error: ClusterError) -> StoreError {
     match error {
         ClusterError::Unknown => StoreError::OutcomeUnknown,
-        ClusterError::Unreached | ClusterError::Gated | ClusterError::Full | ClusterError::Clock => read_failed(error),
+        ClusterError::Unreached
+        | ClusterError::Gated
+        | ClusterError::Full
+        | ClusterError::Unwritable(_)
+        | ClusterError::Clock => read_failed(error),
     }
 }

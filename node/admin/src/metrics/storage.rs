@@ -23,7 +23,7 @@ fn directory_labels(folder: &str) -> DirectoryLabels {
 /// Registers the used and free space of the node's directories.
 pub(super) fn register(gauges: &mut Gauges<'_>, storage: &StorageStatus, data: &Path) {
     let takes_all = storage.taking == WriteAdmission::Everything;
-    let room = "0 while the data directory has no free space for new data";
+    let room = "0 while the data directory has no free space for new data, or cannot be written";
     gauges.one("takes_new_data", room, takes_all.into());
     gauges.one("log_bytes", "Size of the commit log", storage.log_bytes);
     gauges.one("index_bytes", "Size of the row index", storage.index_bytes);

@@ -166,7 +166,7 @@ async fn name(coordinator: &Coordinator, stored: &[u8]) -> String {
         register_of(stored).and_then(|(epoch, key)| bucket_of(&coordinator.logical_key(epoch.partition, key)));
     if let Some(bucket) = of_register.or_else(|| item_of(stored).map(bucket_in)) {
         let found = coordinator
-            .read(&Target::of(Address::bucket(bucket)), Fetch::Head)
+            .read_row(&Target::of(Address::bucket(bucket)), Fetch::Head)
             .await;
         bucket_name = found.ok().and_then(|found| Some(found.live()?.bucket()?.name.clone()));
     }

@@ -66,7 +66,7 @@ async fn bucket_of_shard(coordinator: &Coordinator, shard: ShardId) -> Option<Ac
 
 async fn read_bucket(coordinator: &Coordinator, id: BucketId) -> Option<Accepted<Row>> {
     let target = Target::of(Address::bucket(id));
-    coordinator.read(&target, Fetch::Full).await.ok()?.accepted
+    coordinator.read_row(&target, Fetch::Full).await.ok()?.accepted
 }
 
 /// Searches the shard maps of all buckets.
@@ -79,7 +79,7 @@ async fn find_bucket(coordinator: &Coordinator, shard: ShardId) -> Option<Bucket
         gate: None,
     };
     loop {
-        let page = coordinator.list(&span, ReplyFilter::All).await.ok()?.page;
+        let page = coordinator.list_rows(&span, ReplyFilter::All).await.ok()?.page;
         let mut maps = page.live().filter_map(|(_, row)| shard_map_in(row));
         if let Some(map) = maps.find(|map| map.gates().contains(&shard)) {
             return Some(map.bucket());

@@ -38,6 +38,7 @@ use crate::layouts::Layouts;
 use crate::layouts::recovery::RecoveryState;
 use crate::peers::trust::EventTime;
 use crate::replica::{Payload, Replica, ReplyWithBody};
+pub use compat::ReleasedError;
 use fetching::Scheduler;
 use items::Dots;
 use items::listeners::Listeners;

@@ -44,7 +44,7 @@ pub(super) async fn collect(
         for keys in swept.gated.chunk_by(|a, b| bucket_in(a) == bucket_in(b)) {
             let bucket = Target::of(Address::bucket(bucket_in(&keys[0])));
             if let Some(bucket) = coordinator
-                .read(&bucket, Fetch::Head)
+                .read_row(&bucket, Fetch::Head)
                 .await?
                 .live()
                 .and_then(Row::bucket)

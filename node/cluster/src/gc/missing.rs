@@ -162,7 +162,7 @@ pub(crate) async fn bucket_name(coordinator: &Coordinator, id: BucketId) -> Resu
 /// Whether no client has written or deleted the row. Settling an absent row stores a tombstone without an operation.
 #[boxed]
 async fn is_unwritten(coordinator: &Coordinator, address: Address) -> Result<bool, ClusterError> {
-    let found = coordinator.read(&Target::of(address), Fetch::Head).await?;
+    let found = coordinator.read_row(&Target::of(address), Fetch::Head).await?;
     Ok(found.live().is_none() && found.accepted.is_none_or(|held| held.op == OpId::default()))
 }
 
@@ -176,7 +176,7 @@ async fn has_versions(coordinator: &Coordinator, key: &VersionedKey) -> Result<b
         gate: None,
     };
     loop {
-        let page = coordinator.list_as_it_is(&span, ReplyFilter::All).await?.page;
+        let page = coordinator.list_unrepaired(&span, ReplyFilter::All).await?.page;
         let is_found = page.live().next().is_some();
         match page.bound {
             Some(bound) if !is_found => span.from = bound,
@@ -187,5 +187,8 @@ async fn has_versions(coordinator: &Coordinator, key: &VersionedKey) -> Result<b
 
 #[boxed]
 async fn live_row(coordinator: &Coordinator, address: Address) -> Result<Option<Row>, ClusterError> {
-    Ok(coordinator.read(&Target::of(address), Fetch::Head).await?.into_live())
+    Ok(coordinator
+        .read_row(&Target::of(address), Fetch::Head)
+        .await?
+        .into_live())
 }

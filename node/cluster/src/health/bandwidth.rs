@@ -49,7 +49,7 @@ fn limits_address() -> Address {
 
 /// Reads the limits from a quorum.
 async fn read_limits(coordinator: &Coordinator) -> Option<BandwidthLimits> {
-    let found = coordinator.read(&Target::of(limits_address()), Fetch::Head).await;
+    let found = coordinator.read_row(&Target::of(limits_address()), Fetch::Head).await;
     parse(found.ok()?.into_live())
 }
 

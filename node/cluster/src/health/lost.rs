@@ -227,7 +227,7 @@ async fn is_finished(coordinator: &Coordinator, upload: &Address) -> Option<bool
 /// any version that its attempt log lists, including a restored version that shares its blocks.
 async fn is_stored(coordinator: &Coordinator, owner: &Address, object: VersionId) -> Result<bool, ClusterError> {
     let read = |address| async move {
-        let found = coordinator.read(&Target::of(address), Fetch::Head).await?;
+        let found = coordinator.read_row(&Target::of(address), Fetch::Head).await?;
         Ok::<_, ClusterError>(found.into_live())
     };
     let stores = |row: Option<Row>| row.is_some_and(|row| row.attempt_log().is_none() && row.names(object));
@@ -276,7 +276,7 @@ async fn identify_object(coordinator: &Coordinator, row: &Address) -> Option<Los
 }
 
 async fn read_row(coordinator: &Coordinator, address: Address) -> Option<Row> {
-    let found = coordinator.read(&Target::of(address), Fetch::Head).await.ok()?;
+    let found = coordinator.read_row(&Target::of(address), Fetch::Head).await.ok()?;
     found.accepted?.content.live().cloned()
 }
 

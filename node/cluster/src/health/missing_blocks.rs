@@ -98,7 +98,7 @@ async fn is_any_live(
 /// has it.
 pub(crate) async fn is_live_reference(coordinator: &Coordinator, reference: &BlockReference) -> bool {
     match coordinator
-        .read(&Target::of(reference.owner.clone()), Fetch::Head)
+        .read_row(&Target::of(reference.owner.clone()), Fetch::Head)
         .await
     {
         Ok(found) => {
@@ -120,7 +120,7 @@ async fn is_restored(coordinator: &Coordinator, reference: &BlockReference) -> b
         return false;
     };
     let log = Target::of(key.attempt_log(reference.version));
-    let found = coordinator.read(&log, Fetch::Head).await;
+    let found = coordinator.read_row(&log, Fetch::Head).await;
     !found.is_ok_and(|found| found.live().is_none())
 }
 
@@ -129,7 +129,7 @@ async fn is_bucket_deleted(coordinator: &Coordinator, object: &Address) -> bool 
         return false;
     };
     let Ok(found) = coordinator
-        .read(&Target::of(Address::bucket(bucket)), Fetch::Head)
+        .read_row(&Target::of(Address::bucket(bucket)), Fetch::Head)
         .await
     else {
         return false;

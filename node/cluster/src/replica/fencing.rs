@@ -7,9 +7,9 @@ use trellis_spec::layout::{Admitted, LayoutMark, LayoutVersion, Partition, Refus
 use trellis_spec::peer::{CallReply, Envelope};
 use trellis_spec::shard::{Fence, ShardId};
 use trellis_spec::trace::{FencingInput, FencingRejection, Openness, Record, RefusedStep};
-use trellis_storage::{Position, RowsError, StorageFault};
+use trellis_storage::{Position, Rows, RowsError, StorageFault};
 
-use super::Replica;
+use super::{Replica, ReplyWithBody};
 use crate::blocks::block_store::BlockStoreError;
 use crate::common::keyspace::{CellsError, PartitionEpoch};
 use crate::layouts::{LayoutSnapshot, LayoutsError};
@@ -105,12 +105,12 @@ impl ReplicaError {
         }
     }
 
-    /// The fault of the block store, if that is the cause.
-    pub(super) fn fault(&self) -> Option<StorageFault> {
-        let ReplicaError::Keeper(BlockStoreError::Blocks(error)) = self else {
-            return None;
-        };
-        error.fault()
+    /// The fault of a disk, if that is the cause. The row store reports its faults as lack of space.
+    fn fault(&self, rows: &dyn Rows) -> Option<StorageFault> {
+        if let ReplicaError::Keeper(BlockStoreError::Blocks(error)) = self {
+            return error.fault();
+        }
+        self.is_full().then(|| rows.fault()).flatten()
     }
 
     /// Whether the only cause is that the node is shutting down.
@@ -206,7 +206,18 @@ impl Replica {
         Ok(self.cells.durable(position).await?)
     }
 
-    pub async fn error_reply(&self, rejection: ReplicaError) -> CallReply {
+    /// The reply to a request that was not served. If a disk has a fault, the body names it.
+    pub(super) async fn reject(&self, rejection: ReplicaError) -> ReplyWithBody {
+        let fault = rejection.fault(self.cells.rows.as_ref());
+        let reply = match fault.is_some() && rejection.is_full() {
+            // The row store has logged the fault.
+            true => CallReply::Failed,
+            false => self.error_reply(rejection).await,
+        };
+        (reply, StorageFault::encode(fault))
+    }
+
+    async fn error_reply(&self, rejection: ReplicaError) -> CallReply {
         match rejection {
             // A rejection reports a view, which a crash must not undo either.
             ReplicaError::StaleView(refusal) => match self.layouts.durable().await {

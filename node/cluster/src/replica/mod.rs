@@ -38,7 +38,7 @@ use trellis_spec::register::Fetch;
 use trellis_spec::row::{Row, Summary};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::tombstone::Periods;
-use trellis_storage::{Block, Blocks, BlocksError, Position, Rows, StorageFault, Urgency, Versioned};
+use trellis_storage::{Block, Blocks, BlocksError, Position, Rows, Urgency, Versioned};
 
 use crate::bandwidth::Bandwidth;
 use crate::blocks::block_store::BlockStore;
@@ -184,11 +184,6 @@ impl Replica {
         self.cells.rows.format()
     }
 
-    /// The temporary fault for which the row store rejects writes, if there is one.
-    pub fn rows_fault(&self) -> Option<StorageFault> {
-        self.cells.rows.fault()
-    }
-
     /// Whether the peers trust this node; `None` if trust is not checked.
     pub fn standing(&self) -> Option<&PeerTrust> {
         self.standing.as_deref()
@@ -299,7 +294,7 @@ impl Replica {
             (at, call) = match (entered, inner) {
                 (Ok(at), Some(inner)) => (at, inner),
                 (Ok(_), None) => return (CallReply::Failed, Bytes::new()),
-                (Err(rejection), _) => return (self.error_reply(rejection).await, Bytes::new()),
+                (Err(rejection), _) => return Box::pin(self.reject(rejection)).await,
             };
         }
         let result = match call {
@@ -362,10 +357,7 @@ impl Replica {
         };
         match result {
             Ok(call_reply) => (call_reply, Bytes::new()),
-            Err(rejection) => {
-                let cause = StorageFault::encode(rejection.fault());
-                (self.error_reply(rejection).await, cause)
-            }
+            Err(rejection) => Box::pin(self.reject(rejection)).await,
         }
     }
 

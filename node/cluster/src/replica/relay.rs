@@ -41,7 +41,7 @@ impl StoreFrom {
     pub(super) async fn serve(self, replica: &Arc<Replica>) -> CallReply {
         match self.fetch_and_store(replica).await {
             Ok(reply) => reply,
-            Err(rejection) => replica.error_reply(rejection).await,
+            Err(rejection) => replica.reject(rejection).await.0,
         }
     }
 

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::Serialize;
 use trellis_env::Boxed;
-use trellis_env::tags::message::{BANDWIDTH, CHANGES, CONDITION, EVENTS, GOSSIP, GREETING, RECALL, STORE_FROM, USAGE, WATCHES};
+use trellis_env::tags::message::{
+    BANDWIDTH, CHANGES, CONDITION, EVENTS, GOSSIP, GREETING, RECALL, STORE_FROM, USAGE, WATCHES,
+};
 use trellis_link::{Message, PeerId, Service, VERSION};
 use trellis_s3api::front::note_small_request;
 use trellis_spec::compatibility::Check;

@@ -175,6 +175,11 @@ impl MemoryDisk {
         self.set_free(if full { free } else { u64::MAX });
     }
 
+    /// Sets whether the disk is read-only. A store notices this at its next commit, which then waits.
+    pub fn set_read_only(&self, is_read_only: bool) {
+        self.contents().files.set_read_only(is_read_only);
+    }
+
     /// Sets the free space.
     pub fn set_free(&self, bytes: u64) {
         let contents = self.contents();

@@ -92,6 +92,7 @@ struct Inner {
     steps: Vec<Step>,
     live: Content,
     capacity: u64,
+    is_read_only: bool,
     /// Successful changes left before one fails.
     fails_after: Option<usize>,
     flipped: BTreeSet<Bit>,
@@ -116,6 +117,7 @@ impl SimDisk {
             steps: Vec::new(),
             live,
             capacity: u64::MAX,
+            is_read_only: false,
             fails_after: None,
             flipped,
         };
@@ -146,6 +148,7 @@ impl SimDisk {
             steps: inner.steps[..steps].to_vec(),
             live: inner.live.clone(),
             capacity: inner.capacity,
+            is_read_only: false,
             fails_after: None,
             flipped: inner.flipped.clone(),
         };
@@ -186,6 +189,11 @@ impl SimDisk {
 
     pub(crate) fn set_capacity(&self, bytes: u64) {
         self.inner().capacity = bytes;
+    }
+
+    /// Sets whether writes to files fail as on a read-only file system.
+    pub(super) fn set_read_only(&self, is_read_only: bool) {
+        self.inner().is_read_only = is_read_only;
     }
 
     pub(crate) fn capacity(&self) -> u64 {
@@ -358,6 +366,9 @@ impl FileHandle for SimFile {
 
     fn write_at(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         let mut inner = self.disk.inner();
+        if inner.is_read_only {
+            return Err(io::ErrorKind::ReadOnlyFilesystem.into());
+        }
         let offset = index(offset)?;
         let grows = (offset + data.len()).saturating_sub(inner.live.files[self.file].len());
         let shortfall = (grows as u64).saturating_sub(inner.free());

@@ -21,6 +21,7 @@ use trellis_env::{Boxed, Env};
 
 use crate::data_dir::OpenError;
 use crate::engine::{OpenReport, Step};
+use crate::fault::StorageFault;
 use crate::rows::{Batch, Position, Rows, RowsError, SpaceClass, Verification, Versioned, WriteAdmission};
 pub use damage::{FileDamage, StoreFile};
 pub use disk::MemoryDisk;
@@ -182,6 +183,10 @@ impl Rows for MemoryRows {
 
     fn taking(&self) -> WriteAdmission {
         self.0.process.engine.taking()
+    }
+
+    fn fault(&self) -> Option<StorageFault> {
+        self.0.process.engine.fault()
     }
 
     fn verify(&self, pass: &mut Verification) -> Result<Option<u64>, RowsError> {

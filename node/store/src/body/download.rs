@@ -399,7 +399,7 @@ async fn load_row(coordinator: &Coordinator, reads: PageReads, address: Address)
     {
         return Ok(Some(row));
     }
-    let found = coordinator.read(&target, Fetch::Full).await;
+    let found = coordinator.read_row(&target, Fetch::Full).await;
     Ok(found.map_err(read_failed)?.into_live())
 }
 

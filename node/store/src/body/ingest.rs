@@ -149,7 +149,7 @@ pub(crate) async fn write_pages(
         let (needed_by, listed) = (needed_by.clone(), listed.clone());
         let content = Content::Value(Row::Page(Page { needed_by, listed }));
         coordinator
-            .write(&target, coordinator.fresh_op(), content, u64::MAX)
+            .write_row(&target, coordinator.fresh_op(), content, u64::MAX)
             .await
     });
     try_join_all(writes).await.map(drop).map_err(write_failed)

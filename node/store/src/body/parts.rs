@@ -58,7 +58,7 @@ pub(crate) async fn parts_between(
             gate: None,
         };
         let page = coordinator
-            .list(&span, ReplyFilter::All)
+            .list_rows(&span, ReplyFilter::All)
             .await
             .map_err(read_failed)?
             .page;

@@ -49,7 +49,7 @@ impl Buckets {
         let target = Target::of(Address::name(name.as_str()));
         let swapped = self
             .coordinator
-            .swap(&target, self.coordinator.fresh_op(), swap, u64::MAX)
+            .swap_row(&target, self.coordinator.fresh_op(), swap, u64::MAX)
             .await;
         // Evict the entry even after a failure, because the swap may have taken effect.
         self.cache.remove(name);

@@ -29,7 +29,7 @@ pub(crate) async fn read_control(
     };
     let found = match (offline::limit_ms(), offline::candidate()) {
         (Some(limit_ms), _) => local(limit_ms).await.unwrap_or(Err(ClusterError::Unreached)),
-        (None, None) => coordinator.read(&target, fetch).await,
+        (None, None) => coordinator.read_row(&target, fetch).await,
         (None, Some(candidate)) => {
             let offline = async {
                 let limit_ms = offline_limit_ms(coordinator, &candidate).await?;
@@ -38,7 +38,7 @@ pub(crate) async fn read_control(
                 Some(found)
             };
             let is_unreached = |found: &Result<Found, ClusterError>| *found == Err(ClusterError::Unreached);
-            let quorum = coordinator.read(&target, fetch);
+            let quorum = coordinator.read_row(&target, fetch);
             coordinator
                 .or_offline(&target.address, quorum, is_unreached, offline)
                 .await

@@ -174,7 +174,7 @@ impl Buckets {
         loop {
             let listed = self
                 .coordinator
-                .list_as_it_is(&span, ReplyFilter::GateClosedUnder(ballot))
+                .list_unrepaired(&span, ReplyFilter::GateClosedUnder(ballot))
                 .await;
             let page = listed.map_err(read_failed)?.page;
             if page.emptiness::<NodeRules>() == Emptiness::Live {
@@ -196,7 +196,7 @@ impl Buckets {
         let reads = unconfirmed.into_iter().take(UNCONFIRMED_MAX).map(|key| async move {
             let target = BucketIndex::from_id(id).row(key);
             // A row that cannot be settled now also blocks the next deletion, which retries this.
-            let _ = self.coordinator.read_from_all(&target).await;
+            let _ = self.coordinator.read_row_from_all(&target).await;
         });
         join_all(reads).await;
         if self.marked.contains(id) {
@@ -222,7 +222,7 @@ impl Buckets {
             let target = Target::of(Address::name(bucket.name.as_str()));
             if let Err(error) = self
                 .coordinator
-                .swap(&target, self.coordinator.fresh_op(), swap, u64::MAX)
+                .swap_row(&target, self.coordinator.fresh_op(), swap, u64::MAX)
                 .await
             {
                 tracing::info!(%error, bucket = %bucket.name, "failed to release the name of a deleted bucket");

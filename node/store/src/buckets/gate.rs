@@ -156,7 +156,7 @@ impl Buckets {
             self.coordinator.fresh_op()
         };
         self.coordinator
-            .write_under(&target, op, content, ballot)
+            .write_row_under(&target, op, content, ballot)
             .await
             .map(|_| ())
     }

@@ -149,7 +149,9 @@ impl Buckets {
                 Target::of(Address::item_gate(id, shard)),
                 Content::Value(Row::Gate(gate)),
             );
-            self.coordinator.write_under(&target, GATE_OP, content, ballot).await
+            self.coordinator
+                .write_row_under(&target, GATE_OP, content, ballot)
+                .await
         });
         join_all(writes)
             .await

@@ -159,7 +159,7 @@ impl Buckets {
         };
         let page = self
             .coordinator
-            .list(&span, ReplyFilter::All)
+            .list_rows(&span, ReplyFilter::All)
             .await
             .map_err(read_failed)?
             .page;

@@ -230,7 +230,7 @@ impl Buckets {
         let content = Content::Value(BucketRow::with_settings(bucket, settings).write());
         let target = Target::of(Address::bucket(id));
         self.coordinator
-            .write(&target, self.coordinator.fresh_op(), content, u64::MAX)
+            .write_row(&target, self.coordinator.fresh_op(), content, u64::MAX)
             .await
             .map_err(write_failed)?;
         const ATTEMPTS: usize = 3;
@@ -240,7 +240,7 @@ impl Buckets {
             let target = Target::of(Address::name(name.as_str()));
             match self
                 .coordinator
-                .swap(&target, op, swap, u64::MAX)
+                .swap_row(&target, op, swap, u64::MAX)
                 .await
                 .map_err(write_failed)?
             {
@@ -268,7 +268,7 @@ impl Buckets {
         let target = Target::of(Address::bucket(id));
         if let Err(error) = self
             .coordinator
-            .write(&target, self.coordinator.fresh_op(), Content::Tombstone, u64::MAX)
+            .write_row(&target, self.coordinator.fresh_op(), Content::Tombstone, u64::MAX)
             .await
         {
             tracing::info!(%error, "failed to delete the row of a bucket whose name was already taken");
@@ -359,7 +359,7 @@ impl Buckets {
         };
         match self
             .coordinator
-            .swap(&target, op, swap, u64::MAX)
+            .swap_row(&target, op, swap, u64::MAX)
             .await
             .map_err(write_failed)?
         {

@@ -104,7 +104,7 @@ impl Quotas {
         let index = BucketIndex::of(bucket);
         let mut span = Some(index.span(index.uploads_from(b"", None), self.coordinator.limits.scan_max_rows));
         while let Some(current) = span {
-            let listed = self.coordinator.list(&current, ReplyFilter::All).await;
+            let listed = self.coordinator.list_rows(&current, ReplyFilter::All).await;
             let page = listed.map_err(read_failed)?.page;
             // An upload that is being completed counts as its object.
             let open = page.live().filter_map(|(key, row)| {

@@ -293,7 +293,7 @@ impl Quotas {
         let usage = self
             .coordinator
             .usage_now_with_items(&ids, BucketIndex::SHARDS, &with_items);
-        let (usage, found) = tokio::join!(usage, self.coordinator.read(target, Fetch::Head));
+        let (usage, found) = tokio::join!(usage, self.coordinator.read_row(target, Fetch::Head));
         let found = found.map_err(read_failed)?;
         // While versioning is enabled, a new version replaces nothing.
         let is_replaced = |row: &&Row| found.gate != Gate::Enabled || row.annotation().is_some();

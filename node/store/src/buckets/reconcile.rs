@@ -98,7 +98,7 @@ impl Buckets {
             content: Content::Value(row.write()),
         };
         let (target, op) = (Target::of(Address::bucket(id)), self.coordinator.fresh_op());
-        let swapped = self.coordinator.swap(&target, op, swap, u64::MAX).await;
+        let swapped = self.coordinator.swap_row(&target, op, swap, u64::MAX).await;
         swapped.map_err(write_failed)?;
         self.stored_bucket(id).await?.ok_or(StoreError::SlowDown)
     }

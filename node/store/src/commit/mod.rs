@@ -247,7 +247,7 @@ impl Committer {
             let tried = if wanted.is_none() {
                 let written = self
                     .coordinator
-                    .write(&write.target, write.op, write.content.clone(), until_us);
+                    .write_row(&write.target, write.op, write.content.clone(), until_us);
                 written.await.map(|stamp| self.written(write, stamp, None))
             } else {
                 let guard = Guard::Object(condition(&self.etags, wanted));
@@ -291,7 +291,7 @@ impl Committer {
     async fn write_claimed(&self, write: &RowWrite<'_>, stamp: Stamp, first: Stamp) -> Result<Decision, StoreError> {
         let written = self
             .coordinator
-            .write_under(&write.target, write.op, write.content.clone(), stamp);
+            .write_row_under(&write.target, write.op, write.content.clone(), stamp);
         match written.await {
             Ok(stamp) => Ok(self.written(write, stamp, None)),
             Err(ClusterError::Gated) => match self.buckets.resolve_closed_gate(write.bucket).await? {
@@ -309,7 +309,7 @@ impl Committer {
         let content = write.content.clone();
         let swapped = self
             .coordinator
-            .swap(&write.target, write.op, Swap { guard, content }, until_us);
+            .swap_row(&write.target, write.op, Swap { guard, content }, until_us);
         Ok(match swapped.await? {
             Swapped::Written(accepted) => self.written(write, accepted.ballot, Some(accepted)),
             Swapped::Refused(current) => {

@@ -121,7 +121,10 @@ pub(crate) async fn system_table(coordinator: &Coordinator, prefix: &[u8]) -> Re
             limit,
             gate: None,
         };
-        let listed = coordinator.list(&span, ReplyFilter::All).await.map_err(read_failed)?;
+        let listed = coordinator
+            .list_rows(&span, ReplyFilter::All)
+            .await
+            .map_err(read_failed)?;
         rows.extend(listed.page.live().map(|(key, row)| (key.clone(), row.clone())));
         match listed.page.bound {
             Some(bound) => from = bound,

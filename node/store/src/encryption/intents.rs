@@ -123,7 +123,7 @@ impl EncryptionKeys {
                     // After a failure the slot is abandoned: this write could still replace a later intent in it.
                     let written = self
                         .coordinator
-                        .write(&target, self.coordinator.fresh_op(), content, u64::MAX);
+                        .write_row(&target, self.coordinator.fresh_op(), content, u64::MAX);
                     written.await.map_err(read_failed)?;
                     admission.on_recorded();
                 }
@@ -184,7 +184,7 @@ impl EncryptionKeys {
         // The intent of a versioned write names its attempt log, to which nothing can be added any more.
         if VersionedKey::of_attempt_log(&intent.row.key, 0).is_some() {
             let found = coordinator
-                .read(&Target::of(intent.row.clone()), Fetch::Head)
+                .read_row(&Target::of(intent.row.clone()), Fetch::Head)
                 .await
                 .map_err(read_failed)?;
             let log = found.live().and_then(Row::attempt_log);

@@ -108,7 +108,12 @@ impl Notifier {
             version: version.map(client_id),
         };
         let recorded = events.expect(change, recipients).await;
-        recorded.map_err(|error| StoreError::Unavailable(format!("failed to record the event notification: {error}")))
+        recorded.map_err(|error| {
+            // The row store reports its faults as lack of space.
+            let fault = self.coordinator.replica.cells().rows.fault();
+            let cause = fault.map_or_else(|| error.to_string(), |fault| fault.to_string());
+            StoreError::Unavailable(format!("failed to record the event notification: {cause}"))
+        })
     }
 
     /// Resolves changes with an unknown outcome until the node stops: those that were in flight at the last shutdown,
@@ -161,12 +166,12 @@ impl Notifier {
 
     /// Reads the row that records the last write to a key.
     async fn read_current(&self, index: BucketIndex, key: &str) -> Result<Found, ClusterError> {
-        let object = self.coordinator.read(&index.object_named(key), Fetch::Head).await?;
+        let object = self.coordinator.read_row(&index.object_named(key), Fetch::Head).await?;
         if !object.gate.is_versioned() {
             return Ok(object);
         }
         let current = Target::of(index.versioned_named(key).row(RowId::Current));
-        let current = self.coordinator.read(&current, Fetch::Head).await?;
+        let current = self.coordinator.read_row(&current, Fetch::Head).await?;
         Ok(if current.accepted.is_some() { current } else { object })
     }
 }

@@ -23,7 +23,7 @@ impl AccessKeys {
         };
         let swapped = self
             .coordinator
-            .swap(&target, self.coordinator.fresh_op(), swap, u64::MAX)
+            .swap_row(&target, self.coordinator.fresh_op(), swap, u64::MAX)
             .await;
         match swapped.map_err(write_failed)? {
             Swapped::Written(_) => Ok(ImportOutcome::Created),
@@ -34,14 +34,22 @@ impl AccessKeys {
     /// Whether an access key with this ID exists or was deleted.
     pub(crate) async fn is_key_id_used(&self, id: &AccessKey) -> Result<bool, StoreError> {
         let target = Target::of(Address::access_key(id.as_str()));
-        let found = self.coordinator.read(&target, Fetch::Head).await.map_err(read_failed)?;
+        let found = self
+            .coordinator
+            .read_row(&target, Fetch::Head)
+            .await
+            .map_err(read_failed)?;
         Ok(found.accepted.is_some())
     }
 
     /// Whether the key has this secret, even if it has expired. `None` if the key does not exist.
     pub(crate) async fn key_has_secret(&self, key: &NewKey) -> Result<Option<bool>, StoreError> {
         let target = Target::of(Address::access_key(key.id.as_str()));
-        let found = self.coordinator.read(&target, Fetch::Head).await.map_err(read_failed)?;
+        let found = self
+            .coordinator
+            .read_row(&target, Fetch::Head)
+            .await
+            .map_err(read_failed)?;
         let secret = |row: KeyRow| self.wrapping.unwrap(&row.key.id, &row.key.wrapped_secret);
         let row = found.live().and_then(KeyRow::read);
         Ok(row.map(|row| secret(row).as_ref() == Some(&key.secret.0)))

@@ -264,7 +264,7 @@ impl AccessKeys {
         let content = self.key_content(name, &new, rights, provenance);
         let written = self
             .coordinator
-            .write(&target, self.coordinator.fresh_op(), content, u64::MAX)
+            .write_row(&target, self.coordinator.fresh_op(), content, u64::MAX)
             .await;
         let id = new.id.0.clone();
         written
@@ -362,7 +362,11 @@ impl AccessKeys {
         unknown: impl FnOnce(StoreError) -> KeyError,
     ) -> Result<KeySummary, KeyError> {
         let target = Target::of(Address::access_key(id));
-        let found = self.coordinator.read(&target, Fetch::Head).await.map_err(read_failed)?;
+        let found = self
+            .coordinator
+            .read_row(&target, Fetch::Head)
+            .await
+            .map_err(read_failed)?;
         let no_such_key = || KeyError::NoSuchKey(id.to_owned());
         let op = found.accepted.as_ref().map(|accepted| accepted.op);
         let row = found.into_live().as_ref().and_then(KeyRow::read);
@@ -378,7 +382,7 @@ impl AccessKeys {
         };
         let swapped = self
             .coordinator
-            .swap(&target, self.coordinator.fresh_op(), swap, u64::MAX)
+            .swap_row(&target, self.coordinator.fresh_op(), swap, u64::MAX)
             .await;
         // Evict the key even after a failure, because the swap may have taken effect.
         self.credentials.evict_key(id);
@@ -391,7 +395,11 @@ impl AccessKeys {
     /// Deletes an access key that owns no bucket.
     pub(crate) async fn delete_key(&self, id: &str) -> Result<(), KeyError> {
         let target = Target::of(Address::access_key(id));
-        let found = self.coordinator.read(&target, Fetch::Head).await.map_err(read_failed)?;
+        let found = self
+            .coordinator
+            .read_row(&target, Fetch::Head)
+            .await
+            .map_err(read_failed)?;
         let no_such_key = || KeyError::NoSuchKey(id.to_owned());
         found.live().ok_or_else(no_such_key)?;
         let op = found.accepted.map(|accepted| accepted.op).ok_or_else(no_such_key)?;
@@ -412,7 +420,7 @@ impl AccessKeys {
         };
         let swapped = self
             .coordinator
-            .swap(&target, self.coordinator.fresh_op(), swap, u64::MAX)
+            .swap_row(&target, self.coordinator.fresh_op(), swap, u64::MAX)
             .await
             .map_err(write_failed)?;
         self.credentials.evict_key(id);
@@ -435,7 +443,7 @@ fn conflict_error(id: &str, now: Option<&Accepted<Row>>) -> KeyError {
 fn change_failed(error: ClusterError, unknown: impl FnOnce(StoreError) -> KeyError) -> KeyError {
     match error {
         // Even if too many disks are full, the other replicas may have accepted the write.
-        ClusterError::Unknown | ClusterError::Full => unknown(write_failed(error)),
+        ClusterError::Unknown | ClusterError::Full | ClusterError::Unwritable(_) => unknown(write_failed(error)),
         ClusterError::Unreached | ClusterError::Gated | ClusterError::Clock => write_failed(error).into(),
     }
 }

@@ -206,7 +206,7 @@ impl LifecycleWorker {
         let target = BucketIndex::of(bucket).object(key);
         let mut fetch = Fetch::Head;
         let (content, cause, current) = loop {
-            let found = self.coordinator.read(&target, fetch).await.map_err(read_failed)?;
+            let found = self.coordinator.read_row(&target, fetch).await.map_err(read_failed)?;
             self.buckets.check_gate(bucket, found.gate).await?;
             if found.gate.invalidates_unversioned_read::<NodeRules>() {
                 return self.apply_to_versions(bucket, key).await;

@@ -175,7 +175,7 @@ impl Searcher<'_> {
         let mut span = index.span(index.objects_from(prefix.as_bytes()), limit);
         span.from = index.objects_from(&from);
         span.to = end.map_or(span.to, |end| index.objects_from(end));
-        let listed = coordinator.list(&span, ReplyFilter::All).await?;
+        let listed = coordinator.list_rows(&span, ReplyFilter::All).await?;
         let object_key = |row: &RowKey| index.object_key(row).map(<[u8]>::to_vec);
         let live = listed.page.live();
         Ok(KeyPage {

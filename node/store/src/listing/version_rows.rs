@@ -39,7 +39,7 @@ impl<'a> VersionRows<'a> {
         let Some(span) = self.remaining.pop() else {
             return Ok(None);
         };
-        let listed = self.coordinator.list(&span, ReplyFilter::All).await;
+        let listed = self.coordinator.list_rows(&span, ReplyFilter::All).await;
         let page = listed.map_err(read_failed)?.page;
         let versions = page.live().filter_map(|(row, value)| {
             let key = String::from_utf8_lossy(&self.index.version_key(row)?).into_owned();

@@ -100,7 +100,7 @@ impl Objects {
         target: &Target,
         fetch: Fetch,
     ) -> Result<Option<Accepted<Row>>, StoreError> {
-        let found = self.coordinator.read(target, fetch).await.map_err(read_failed)?;
+        let found = self.coordinator.read_row(target, fetch).await.map_err(read_failed)?;
         Ok(found.accepted)
     }
 
@@ -147,7 +147,7 @@ impl Objects {
         // The value refers to the same blocks as the one that it replaces, so their references need no deadline.
         match self
             .coordinator
-            .swap(target, sealing, Swap { guard, content }, u64::MAX)
+            .swap_row(target, sealing, Swap { guard, content }, u64::MAX)
             .await
         {
             Ok(_) | Err(ClusterError::Unknown) => Ok(()),
@@ -206,7 +206,7 @@ impl Objects {
                 let (guard, content) = (guard::<NodeRules>(replaced), content.clone());
                 Ok::<_, Stop>(Swap { guard, content })
             };
-            match self.coordinator.swap_when(&target, op, until_us, checked).await {
+            match self.coordinator.swap_row_when(&target, op, until_us, checked).await {
                 Ok(Swapped::Written(row)) => return Ok(Some(row.ballot)),
                 Ok(Swapped::Refused(_)) => {}
                 Err(Stop::Seal(protection)) => {

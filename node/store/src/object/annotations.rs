@@ -156,7 +156,7 @@ impl Objects {
             }
             None => {
                 let op = self.coordinator.fresh_op();
-                let written = self.coordinator.write(&target, op, content, permit.until_us).await;
+                let written = self.coordinator.write_row(&target, op, content, permit.until_us).await;
                 written.map_err(write_failed)
             }
         };
@@ -248,7 +248,7 @@ impl Objects {
                 limit: (scan.limit + 1).min(self.coordinator.limits.scan_max_rows),
                 gate: None,
             };
-            let listed = self.coordinator.list(&span, ReplyFilter::All).await;
+            let listed = self.coordinator.list_rows(&span, ReplyFilter::All).await;
             let page = listed.map_err(read_failed)?.page;
             for (key, row) in page.rows {
                 let name = key.strip_prefix(&annotations.key[..]);

@@ -88,7 +88,7 @@ impl Objects {
                     error
                 }
             };
-            let found = self.coordinator.read(&target, Fetch::Full).await;
+            let found = self.coordinator.read_row(&target, Fetch::Full).await;
             let found = found.map_err(|error| failed(read_failed(error)))?;
             self.buckets.check_gate(bucket, found.gate).await.map_err(failed)?;
             if found.gate.invalidates_unversioned_read::<NodeRules>() {

@@ -152,7 +152,7 @@ impl Objects {
             ),
             false => read_failed(error),
         };
-        let found = self.coordinator.read(&target, fetch).await.map_err(failed)?;
+        let found = self.coordinator.read_row(&target, fetch).await.map_err(failed)?;
         self.buckets.check_gate(at.bucket, found.gate).await?;
         if found.gate.invalidates_unversioned_read::<NodeRules>() {
             return Ok(None);

@@ -276,7 +276,7 @@ impl Objects {
         }
         let found = self
             .coordinator
-            .read(&BucketIndex::of(bucket).object(key), Fetch::Head)
+            .read_row(&BucketIndex::of(bucket).object(key), Fetch::Head)
             .await;
         let Some(found) = found.ok().filter(|found| found.gate == Gate::Open) else {
             return Ok(());
@@ -314,7 +314,7 @@ impl Objects {
         // The current version may be from an earlier attempt, whose response the client did not receive.
         let op = conditional_op(&self.coordinator, origin, bucket, key, condition, &current.etag);
         let row = Target::of(BucketIndex::of(bucket).versioned(key).row(version::RowId::Current));
-        match self.coordinator.read(&row, Fetch::Head).await {
+        match self.coordinator.read_row(&row, Fetch::Head).await {
             Ok(found) if found.accepted.as_ref().is_none_or(|held| held.op != op) => Err(unmet.into()),
             Ok(_) | Err(_) => Ok(()),
         }

@@ -197,7 +197,7 @@ impl Reconciler {
 
     async fn live_row(&self, address: Address) -> Result<Option<Row>, String> {
         self.throttle(1).await;
-        let found = self.coordinator.read(&Target::of(address), Fetch::Head).await;
+        let found = self.coordinator.read_row(&Target::of(address), Fetch::Head).await;
         Ok(found.map_err(|error| error.to_string())?.into_live())
     }
 }

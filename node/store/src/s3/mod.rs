@@ -68,7 +68,7 @@ impl ObjectStore for ClusterStore {
     }
 
     async fn create_bucket(&self, origin: &Origin, name: &BucketName) -> Result<BucketInfo, StoreError> {
-        self.explain(self.buckets.new_bucket(origin, name, None).await)
+        self.buckets.new_bucket(origin, name, None).await
     }
 
     async fn create_content_addressed_bucket(
@@ -85,7 +85,7 @@ impl ObjectStore for ClusterStore {
     }
 
     async fn delete_bucket(&self, _: &Origin, bucket: &BucketInfo) -> Result<(), StoreError> {
-        self.explain(self.buckets.remove_bucket(bucket).await)
+        self.buckets.remove_bucket(bucket).await
     }
 
     async fn settings(&self, bucket: &BucketInfo) -> Result<Arc<Settings>, StoreError> {
@@ -93,7 +93,7 @@ impl ObjectStore for ClusterStore {
     }
 
     async fn change_settings(&self, _: &Origin, bucket: &BucketInfo, change: SettingsChange) -> Result<(), StoreError> {
-        self.explain(self.buckets.set(bucket, &change).await)
+        self.buckets.set(bucket, &change).await
     }
 
     async fn change_beside(
@@ -163,7 +163,7 @@ impl ObjectStore for ClusterStore {
     ) -> Result<ObjectInfo, StoreError> {
         let cause = ChangeCause::Put;
         let upload = self.objects.upload(Writer { origin, cause }, bucket, key, put, body);
-        self.explain(upload.await)
+        upload.await
     }
 
     async fn post_object(
@@ -176,7 +176,7 @@ impl ObjectStore for ClusterStore {
     ) -> Result<ObjectInfo, StoreError> {
         let cause = ChangeCause::Post;
         let upload = self.objects.upload(Writer { origin, cause }, bucket, key, put, body);
-        self.explain(upload.await)
+        upload.await
     }
 
     async fn get_object(&self, bucket: &BucketInfo, key: &ObjectKey) -> Result<OpenObject, StoreError> {
@@ -223,7 +223,7 @@ impl ObjectStore for ClusterStore {
             condition,
             ..DeleteObject::default()
         };
-        self.explain(self.objects.delete(origin, bucket, key, request).await.map(drop))
+        self.objects.delete(origin, bucket, key, request).await.map(drop)
     }
 
     async fn delete(
@@ -233,7 +233,7 @@ impl ObjectStore for ClusterStore {
         key: &ObjectKey,
         delete: DeleteObject,
     ) -> Result<Deletion, StoreError> {
-        self.explain(self.objects.delete(origin, bucket, key, delete).await)
+        self.objects.delete(origin, bucket, key, delete).await
     }
 
     async fn get_version(&self, bucket: &BucketInfo, object: ObjectVersion<'_>) -> Result<OpenObject, StoreError> {
@@ -375,7 +375,7 @@ impl ObjectStore for ClusterStore {
         key: &ObjectKey,
         copy: CopyObject,
     ) -> Result<ObjectInfo, StoreError> {
-        self.explain(self.objects.copy(origin, source, bucket, key, copy).await)
+        self.objects.copy(origin, source, bucket, key, copy).await
     }
 
     async fn create_upload(
@@ -385,7 +385,7 @@ impl ObjectStore for ClusterStore {
         key: &ObjectKey,
         upload: NewUpload,
     ) -> Result<UploadId, StoreError> {
-        self.explain(self.uploads.create_upload(origin, bucket, key, upload).await)
+        self.uploads.create_upload(origin, bucket, key, upload).await
     }
 
     async fn upload_metadata(
@@ -404,7 +404,7 @@ impl ObjectStore for ClusterStore {
         target: &PartTarget,
         body: Body,
     ) -> Result<PartInfo, StoreError> {
-        self.explain(self.uploads.store_part(bucket, target, body, None).await)
+        self.uploads.store_part(bucket, target, body, None).await
     }
 
     async fn copy_part(
@@ -415,7 +415,7 @@ impl ObjectStore for ClusterStore {
         bucket: &BucketInfo,
         target: &PartTarget,
     ) -> Result<PartInfo, StoreError> {
-        self.explain(self.uploads.copy_part(source, range, bucket, target).await)
+        self.uploads.copy_part(source, range, bucket, target).await
     }
 
     async fn complete_upload(
@@ -431,7 +431,7 @@ impl ObjectStore for ClusterStore {
             completion: &completion,
             customer: None,
         };
-        self.explain(self.uploads.complete(bucket, key, upload, request, &condition).await)
+        self.uploads.complete(bucket, key, upload, request, &condition).await
     }
 
     async fn complete_upload_with_key(
@@ -457,7 +457,7 @@ impl ObjectStore for ClusterStore {
         key: &ObjectKey,
         upload: &UploadId,
     ) -> Result<(), StoreError> {
-        self.explain(self.uploads.abort(bucket, key, upload).await)
+        self.uploads.abort(bucket, key, upload).await
     }
 
     async fn list_parts(

@@ -92,9 +92,11 @@ impl From<ClusterError> for ClaimError {
     fn from(error: ClusterError) -> Self {
         match error {
             ClusterError::Gated => ClaimError::Gated,
-            ClusterError::Unreached | ClusterError::Unknown | ClusterError::Full | ClusterError::Clock => {
-                ClaimError::Failed(write_failed(error))
-            }
+            ClusterError::Unreached
+            | ClusterError::Unknown
+            | ClusterError::Full
+            | ClusterError::Unwritable(_)
+            | ClusterError::Clock => ClaimError::Failed(write_failed(error)),
         }
     }
 }
@@ -163,7 +165,7 @@ impl Uploads {
             Ok::<Swap, ClaimError>(swap)
         };
         let claiming = async {
-            match self.coordinator.swap_when(&target, op, u64::MAX, decided).await? {
+            match self.coordinator.swap_row_when(&target, op, u64::MAX, decided).await? {
                 Swapped::Written(_) => Ok(()),
                 Swapped::Refused(_) => Err(ClaimError::Failed(StoreError::SlowDown)),
             }
@@ -296,7 +298,7 @@ impl Uploads {
         };
         let numbers = (0_u32..).take(pages.page_bytes.len());
         let targets = numbers.map(|number| Target::of(Address::manifest(pages.manifest, number)));
-        let reads = targets.map(|target| async move { self.coordinator.read(&target, Fetch::Head).await });
+        let reads = targets.map(|target| async move { self.coordinator.read_row(&target, Fetch::Head).await });
         let found = try_join_all(reads).await.map_err(read_failed)?;
         Ok(found.iter().all(|page| page.live().is_some()))
     }
@@ -388,7 +390,7 @@ impl Uploads {
         let op = self.coordinator.fresh_op();
         match self
             .coordinator
-            .swap_when(&upload.target, op, u64::MAX, written)
+            .swap_row_when(&upload.target, op, u64::MAX, written)
             .await?
         {
             Swapped::Written(_) => Ok(version),
@@ -455,7 +457,7 @@ impl Uploads {
         }
         let found = self
             .coordinator
-            .read(&BucketIndex::of(bucket).object(key), Fetch::Head)
+            .read_row(&BucketIndex::of(bucket).object(key), Fetch::Head)
             .await
             .map_err(read_failed)?;
         match found.accepted {

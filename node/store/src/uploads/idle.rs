@@ -268,7 +268,7 @@ impl Uploads {
             upload.swap_to_state(upload.row.state.clone()),
         );
         // This is rare, so the future is boxed to keep other parts from carrying its state.
-        let swapping = Box::pin(self.coordinator.swap(&upload.target, op, swap, u64::MAX));
+        let swapping = Box::pin(self.coordinator.swap_row(&upload.target, op, swap, u64::MAX));
         match swapping.await {
             // Either another part has renewed the row, or the upload no longer accepts parts.
             Ok(Swapped::Refused(current)) => match current.as_ref().and_then(upload_in) {

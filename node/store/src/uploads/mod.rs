@@ -115,7 +115,7 @@ impl Uploads {
         let started = self.coordinator.stamp(Stamp::ZERO);
         match self
             .coordinator
-            .write(&target, self.coordinator.fresh_op(), content, u64::MAX)
+            .write_row(&target, self.coordinator.fresh_op(), content, u64::MAX)
             .await
         {
             Ok(_) => Ok(upload_text(id)),
@@ -135,7 +135,7 @@ impl Uploads {
         id: RowUploadId,
     ) -> Result<StoredUpload, StoreError> {
         let target = BucketIndex::of(bucket).upload(key, id);
-        let found = match self.coordinator.read(&target, Fetch::Head).await {
+        let found = match self.coordinator.read_row(&target, Fetch::Head).await {
             Ok(found) => found,
             Err(ClusterError::Gated) => return Err(self.buckets.closed_gate_error(bucket).await),
             Err(error) => return Err(read_failed(error)),
@@ -231,7 +231,7 @@ impl Uploads {
         let target = Target::of(owner.row);
         let _reserved = self.quotas.reserve_part(bucket, part, info.size, replaced).await?;
         self.coordinator
-            .write(&target, op, content, owner.until_us)
+            .write_row(&target, op, content, owner.until_us)
             .await
             .map_err(write_failed)?;
         Ok(info)
@@ -392,7 +392,7 @@ impl Uploads {
         state: UploadState,
     ) -> Result<Option<OpId>, StoreError> {
         let swap = upload.swap_to_state(state);
-        match self.coordinator.swap(&upload.target, op, swap, u64::MAX).await {
+        match self.coordinator.swap_row(&upload.target, op, swap, u64::MAX).await {
             Ok(Swapped::Written(_)) => Ok(Some(op)),
             Ok(Swapped::Refused(_)) => Ok(None),
             Err(error) => Err(write_failed(error)),

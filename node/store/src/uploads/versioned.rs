@@ -73,7 +73,10 @@ impl Uploads {
         object: row::VersionId,
     ) -> Result<EarlierAttempts, StoreError> {
         let address = BucketIndex::of(bucket).versioned(key).attempt_log(object);
-        let found = self.coordinator.read(&Target::of(address.clone()), Fetch::Head).await;
+        let found = self
+            .coordinator
+            .read_row(&Target::of(address.clone()), Fetch::Head)
+            .await;
         let found = found.map_err(read_failed)?;
         let Some(log) = found.live().and_then(Row::attempt_log) else {
             return Ok(EarlierAttempts::Void(found.accepted));

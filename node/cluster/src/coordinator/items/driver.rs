@@ -20,7 +20,7 @@ use crate::coordinator::routing::place::Place;
 use crate::coordinator::{AttemptResult, Coordinator};
 use crate::replica::Payload;
 use crate::replica::fencing::RequestContext;
-use crate::replica::items::message::{ItemCall, ItemMessage, ItemReply};
+use crate::replica::items::message::{ItemCall, ItemMessage, ItemReply, ItemResponse};
 use crate::replica::items::watches::WatchId;
 use crate::wire::{decode, encode};
 
@@ -54,7 +54,7 @@ pub(super) trait Exchange:
 /// The result of a call to one replica.
 enum Event {
     /// A watch also returns its subscription.
-    Reply(NodeId, CallReply, Option<ItemReply>, Option<Subscription>),
+    Reply(NodeId, ItemResponse, Option<Subscription>),
     /// A watch must be sent again. The flag is `false` if the replica may have lost it.
     Fired(NodeId, bool),
 }
@@ -118,7 +118,7 @@ impl Coordinator {
             round.hand_over(&mut quorum);
         }
         let mut result = quorum.finish(outcome);
-        result.full |= is_rejected_by_all;
+        result.rejections.by_all |= is_rejected_by_all;
         result
     }
 
@@ -126,8 +126,8 @@ impl Coordinator {
     /// the replicas of an earlier round.
     async fn is_rejected_by_all(&self, round: &mut Round, place: &Place) -> bool {
         let mut remaining = (&mut round.events).take_until(self.straggler_timer(place));
-        while let Some(Event::Reply(_, call_reply, ..)) = remaining.next().await {
-            round.rejections += usize::from(is_rejection(&call_reply));
+        while let Some(Event::Reply(_, response, _)) = remaining.next().await {
+            round.rejections += usize::from(is_rejection(&response.call_reply));
         }
         round.number == 1 && round.rejections == place.sets.members().len()
     }
@@ -149,8 +149,16 @@ impl Coordinator {
         round: &mut Round,
         quorum: &mut Quorum<'_>,
     ) -> Option<Input<M::Response>> {
-        let (node, call_reply, reply, subscription) = match event {
-            Event::Reply(node, call_reply, reply, subscription) => (node, call_reply, reply, subscription),
+        let (
+            node,
+            ItemResponse {
+                call_reply,
+                reply,
+                fault,
+            },
+            subscription,
+        ) = match event {
+            Event::Reply(node, response, subscription) => (node, response, subscription),
             Event::Fired(node, was_watching) => {
                 // Every replica of an old view may be gone, so that none would report the new one.
                 if let Some(sets) = quorum.follow_view() {
@@ -166,7 +174,9 @@ impl Coordinator {
             return Some(Input::View(sets));
         }
         round.rejections += usize::from(is_rejection(&call_reply));
-        quorum.tracker.record(&RoundReply::new(round.number, node, call_reply));
+        quorum
+            .tracker
+            .record(&RoundReply::new(round.number, node, call_reply, fault));
         if let (Some(ItemReply::Watching(nonce)), Some(mut subscription)) = (&reply, subscription) {
             subscription.confirm(*nonce);
             (round.events).push(Box::pin(async move { Event::Fired(node, subscription.fired().await) }));
@@ -188,10 +198,9 @@ impl Coordinator {
     fn send_items(&self, node: NodeId, place: &Place, call: &Arc<ItemCall>) -> Boxed<'static, Event> {
         let (calls, place, call) = (self.calls.clone(), place.clone(), call.clone());
         if !call.is_watch() {
-            return Box::pin(async move {
-                let (call_reply, reply) = calls.call_items(node, &place, &call, None).await;
-                Event::Reply(node, call_reply, reply, None)
-            });
+            return Box::pin(
+                async move { Event::Reply(node, calls.call_items(node, &place, &call, None).await, None) },
+            );
         }
         let mut subscription = self.listeners.subscribe(node);
         if subscription.is_offline {
@@ -201,8 +210,8 @@ impl Coordinator {
             let id = subscription.id;
             tokio::select! {
                 biased;
-                (call_reply, reply) = calls.call_items(node, &place, &call, Some(id)) => {
-                    Event::Reply(node, call_reply, reply, Some(subscription))
+                response = calls.call_items(node, &place, &call, Some(id)) => {
+                    Event::Reply(node, response, Some(subscription))
                 }
                 was_watching = subscription.fired() => Event::Fired(node, was_watching),
             }
@@ -217,8 +226,10 @@ impl Round {
         for event in self.events {
             quorum.add_call(Box::pin(async move {
                 match event.await {
-                    Event::Reply(node, call_reply, ..) => RoundReply::new(round, node, call_reply),
-                    Event::Fired(node, _) => RoundReply::new(round, node, CallReply::Failed),
+                    Event::Reply(node, response, _) => {
+                        RoundReply::new(round, node, response.call_reply, response.fault)
+                    }
+                    Event::Fired(node, _) => RoundReply::new(round, node, CallReply::Failed, None),
                 }
             }));
         }
@@ -226,20 +237,20 @@ impl Round {
 }
 
 impl Calls {
-    /// Calls one replica until it responds. The item reply is `None` unless the result is [`CallReply::Items`].
+    /// Calls one replica until it responds.
     pub(crate) async fn call_items(
         &self,
         node: NodeId,
         place: &Place,
         call: &ItemCall,
         watch: Option<WatchId>,
-    ) -> (CallReply, Option<ItemReply>) {
+    ) -> ItemResponse {
         if node == self.me {
             let at = RequestContext::of(&place.envelope(Call::Items));
             return self.replica.items().serve_items_here(at, call, watch).await;
         }
         if !self.supports(node, SINCE_ITEM_CALLS) {
-            return (CallReply::Failed, None);
+            return ItemResponse::failed();
         }
         let mut is_bulk = matches!(call, ItemCall::Summary | ItemCall::Pull(_));
         loop {
@@ -251,14 +262,14 @@ impl Calls {
             let (call_reply, body) =
                 (self.call(node, lane, place.envelope(Call::Items), Payload::Received(body))).await;
             if !matches!(call_reply, CallReply::Items { .. }) {
-                return (call_reply, None);
+                return ItemResponse::rejected((call_reply, body));
             }
             match decode(&body) {
                 Ok(ItemReply::TooLarge) if !is_bulk => is_bulk = true,
-                Ok(reply) => return (call_reply, Some(reply)),
+                Ok(reply) => return ItemResponse::served(call_reply, reply),
                 Err(error) => {
                     tracing::warn!(%error, "cannot decode a peer's response about items");
-                    return (CallReply::Failed, None);
+                    return ItemResponse::failed();
                 }
             }
         }

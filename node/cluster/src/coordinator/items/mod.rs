@@ -142,16 +142,16 @@ impl<'a> ItemClient<'a> {
         let operation = Operation::<_, NodeRules>::new(command, place.sets.clone());
         let call_for = |request| ItemCall::Item(key.clone(), request);
         let result = self.coordinator.exchange(place, operation, call_for, timeout).await;
-        let is_full = result.full;
+        let rejections = result.rejections;
         match self.outcome(result) {
             Outcome::Rejected(Rejection::Gated) => Err(ClusterError::Gated.into()),
             Outcome::Rejected(Rejection::ItemFull) => Err(ItemError::ItemFull {
-                is_rejected_by_all: is_full,
+                is_rejected_by_all: rejections.by_all,
             }),
             Outcome::Unreadable(token) => Err(ItemError::Unreadable(key.clone(), token)),
-            Outcome::Unknown | Outcome::Unavailable if is_full => Err(ClusterError::Full.into()),
-            Outcome::Unknown => Err(ClusterError::Unknown.into()),
-            Outcome::Unavailable | Outcome::Rejected(Rejection::Incomplete) => Err(ClusterError::Unreached.into()),
+            Outcome::Unknown => Err(rejections.or_unknown().into()),
+            Outcome::Unavailable => Err(rejections.or_unreached().into()),
+            Outcome::Rejected(Rejection::Incomplete) => Err(ClusterError::Unreached.into()),
             outcome @ (Outcome::Written | Outcome::Found(_) | Outcome::Unchanged | Outcome::Purged) => Ok(outcome),
         }
     }

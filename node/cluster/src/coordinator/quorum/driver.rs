@@ -15,9 +15,10 @@ use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::quorum::{NodeId, ReplicaSets};
 use trellis_spec::register::Audience;
 use trellis_spec::row::RowKey;
+use trellis_storage::StorageFault;
 
 use super::misses::{PendingAcks, ack_of};
-use super::replies::{ReplyTracker, RoundReply};
+use super::replies::{Rejections, ReplyTracker, RoundReply};
 use crate::coordinator::Coordinator;
 use crate::coordinator::routing::place::Place;
 use crate::coordinator::routing::route::is_redirection;
@@ -27,8 +28,7 @@ pub struct AttemptResult<O> {
     pub outcome: O,
     /// The gate as the replicas reported it: closed if any did.
     pub gate: Gate,
-    /// Whether every replica rejected the request for lack of space, so that nothing can have been written.
-    pub full: bool,
+    pub rejections: Rejections,
 }
 
 /// An input for the state machine of an attempt.
@@ -105,7 +105,10 @@ impl<'a> Quorum<'a> {
         for (rank, node) in nodes.into_iter().enumerate() {
             let call = call_for(node, rank < with_body);
             let pending = self.coordinator.call_member(&self.place, node, Lane::Control, call);
-            self.add_call(Box::pin(async move { RoundReply::new(round, node, pending.await.0) }));
+            self.add_call(Box::pin(async move {
+                let (reply, body) = pending.await;
+                RoundReply::new(round, node, reply, StorageFault::decode(&body))
+            }));
         }
     }
 
@@ -214,12 +217,16 @@ impl<'a> Quorum<'a> {
 
     /// Ends the attempt.
     pub(in crate::coordinator) fn finish<O>(self, outcome: O) -> AttemptResult<O> {
-        let (gate, full) = (self.tracker.gate, self.tracker.is_full(&self.place.sets));
+        let (gate, rejections) = (self.tracker.gate, self.tracker.rejections(&self.place.sets));
         // Otherwise the outstanding requests carry no value, so their replicas miss nothing.
         if self.tracker.has_proposed() {
             self.linger();
         }
-        AttemptResult { outcome, gate, full }
+        AttemptResult {
+            outcome,
+            gate,
+            rejections,
+        }
     }
 
     /// Gives the replicas that have not yet responded to the last proposal some more time, and records those that miss

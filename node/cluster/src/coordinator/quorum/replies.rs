@@ -8,8 +8,10 @@ use trellis_spec::peer::CallReply;
 use trellis_spec::quorum::{NodeId, ReplicaSets, Verdict, Vote};
 use trellis_spec::register::{Reply, Request};
 use trellis_spec::version::Response;
+use trellis_storage::StorageFault;
 
 use super::misses::ack_of;
+use crate::coordinator::rows::operations::ClusterError;
 use crate::inventory::misses::Miss;
 
 /// For each replica that replied to a proposal, whether it stored the value, or why not.
@@ -20,11 +22,46 @@ pub(in crate::coordinator) struct RoundReply {
     pub round: u32,
     pub node: NodeId,
     pub reply: CallReply,
+    /// The fault for which the replica stored nothing, if it named one.
+    fault: Option<StorageFault>,
 }
 
 impl RoundReply {
-    pub(in crate::coordinator) fn new(round: u32, node: NodeId, reply: CallReply) -> Self {
-        RoundReply { round, node, reply }
+    pub(in crate::coordinator) fn new(round: u32, node: NodeId, reply: CallReply, fault: Option<StorageFault>) -> Self {
+        RoundReply {
+            round,
+            node,
+            reply,
+            fault,
+        }
+    }
+}
+
+/// What the rejections of its last round show about an attempt that failed.
+#[derive(Clone, Copy, Default)]
+pub struct Rejections {
+    /// Whether every replica lacked the space or had a fault, so that nothing can have been written.
+    pub(in crate::coordinator) by_all: bool,
+    /// The first fault that a replica named, if the rejections left no quorum.
+    fault: Option<StorageFault>,
+}
+
+impl Rejections {
+    /// The error of an attempt that may have stored its value.
+    pub(in crate::coordinator) fn or_unknown(self) -> ClusterError {
+        match self.by_all {
+            true => self.or_unreached(),
+            false => ClusterError::Unknown,
+        }
+    }
+
+    /// The error of an attempt that has stored no value.
+    pub(in crate::coordinator) fn or_unreached(self) -> ClusterError {
+        match (self.fault, self.by_all) {
+            (Some(fault), _) => ClusterError::Unwritable(fault),
+            (None, true) => ClusterError::Full,
+            (None, false) => ClusterError::Unreached,
+        }
     }
 }
 
@@ -35,8 +72,10 @@ pub(crate) struct ReplyTracker {
     /// The number of rounds in which a replica may have stored a value.
     proposals: u32,
     rejecting: BTreeSet<NodeId>,
-    /// The rejecting replicas whose disks are full.
+    /// The rejecting replicas whose disks are full or have a fault.
     full: BTreeSet<NodeId>,
+    /// The first fault that a replica named in this round.
+    fault: Option<StorageFault>,
     /// The last round that carried a value, and the replies to it.
     proposal: Option<(u32, Acks)>,
     pub gate: Gate,
@@ -61,6 +100,7 @@ impl ReplyTracker {
         }
         self.rejecting.clear();
         self.full.clear();
+        self.fault = None;
     }
 
     /// Records a reply, and returns whether it contains an input for the attempt.
@@ -78,8 +118,9 @@ impl ReplyTracker {
             self.is_gated |= round == self.round;
         } else if let CallReply::Refused(refusal) = call_reply {
             tracing::warn!(?node, ?refusal, "a replica rejected a request");
-        } else if *call_reply == CallReply::Full && round == self.round {
+        } else if (*call_reply == CallReply::Full || received.fault.is_some()) && round == self.round {
             self.full.insert(node);
+            self.fault = self.fault.or(received.fault);
         }
         if round == self.round {
             self.rejecting.insert(node);
@@ -103,13 +144,20 @@ impl ReplyTracker {
         (sets.verdict(vote) == Verdict::Reached).then_some((round, acks))
     }
 
-    /// Whether it is certain that no replica stored anything, because all disks are full.
-    pub(crate) fn is_full(&self, sets: &ReplicaSets) -> bool {
+    pub(in crate::coordinator) fn rejections(&self, sets: &ReplicaSets) -> Rejections {
+        Rejections {
+            by_all: self.is_full(sets),
+            fault: self.fault.filter(|_| self.is_quorum_impossible(sets)),
+        }
+    }
+
+    /// Whether it is certain that no replica stored anything, because all disks are full or have a fault.
+    fn is_full(&self, sets: &ReplicaSets) -> bool {
         self.proposals <= 1 && sets.members().iter().all(|node| self.full.contains(node))
     }
 
-    /// Whether further waiting is pointless. While all rejections are due to full disks, the remaining replies still
-    /// matter: they distinguish "no space" from an unknown outcome.
+    /// Whether further waiting is pointless. While all rejections are due to disks, the remaining replies still
+    /// matter: they distinguish that cause from an unknown outcome.
     pub(crate) fn should_give_up(&self, sets: &ReplicaSets) -> bool {
         let may_be_full = self.proposals <= 1 && self.full == self.rejecting;
         self.is_quorum_impossible(sets) && (!may_be_full || self.is_full(sets))

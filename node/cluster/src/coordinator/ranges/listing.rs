@@ -47,11 +47,11 @@ enum Scan<V> {
 impl Coordinator {
     /// Reads one page of a range from a majority. Rows on which the replicas differ are repaired first.
     #[boxed]
-    pub async fn list(&self, span: &Span, counted: ReplyFilter) -> Result<Listed, ClusterError> {
+    pub async fn list_rows(&self, span: &Span, counted: ReplyFilter) -> Result<Listed, ClusterError> {
         self.list_as(span, counted).await
     }
 
-    /// Like [`Self::list`], for either rows or object summaries.
+    /// Like [`Self::list_rows`], for either rows or object summaries.
     pub async fn list_as<V: Listable>(&self, span: &Span, counted: ReplyFilter) -> Result<Listed<V>, ClusterError> {
         let listed = self.scan_in_time(span, counted).await?;
         self.repaired(span, listed).await
@@ -60,7 +60,7 @@ impl Coordinator {
     /// Reads one page of a range without repairing its suspects. It has every acknowledged row, and possibly
     /// unacknowledged ones.
     #[boxed]
-    pub async fn list_as_it_is(&self, span: &Span, counted: ReplyFilter) -> Result<Listed, ClusterError> {
+    pub async fn list_unrepaired(&self, span: &Span, counted: ReplyFilter) -> Result<Listed, ClusterError> {
         self.scan_in_time(span, counted).await
     }
 
@@ -217,7 +217,7 @@ impl Coordinator {
                 },
                 gate: span.gate.clone(),
             };
-            (key, self.read(&target, Fetch::Head).await)
+            (key, self.read_row(&target, Fetch::Head).await)
         });
         let mut reads = futures_util::stream::iter(reads).buffer_unordered(REPAIR_CONCURRENCY);
         while let Some((key, found)) = reads.next().await {

@@ -67,7 +67,7 @@ impl Coordinator {
     /// Reads the map of a bucket from a quorum.
     #[boxed]
     pub async fn read_shard_map(&self, bucket: BucketId) -> Result<Arc<ShardMap>, ClusterError> {
-        let found = self.read(&Target::of(Address::bucket(bucket)), Fetch::Head).await?;
+        let found = self.read_row(&Target::of(Address::bucket(bucket)), Fetch::Head).await?;
         if let Some(row) = found.live() {
             self.shard_maps.observe(row);
         }

@@ -30,17 +30,23 @@ pub enum Swapped {
 impl Coordinator {
     /// Runs a compare-and-swap, in two round trips.
     #[boxed]
-    pub async fn swap(&self, target: &Target, op: OpId, swap: Swap, until_us: u64) -> Result<Swapped, ClusterError> {
+    pub async fn swap_row(
+        &self,
+        target: &Target,
+        op: OpId,
+        swap: Swap,
+        until_us: u64,
+    ) -> Result<Swapped, ClusterError> {
         let limit = Duration::from_millis(self.limits.request_deadline_ms);
         let key_lock = self.env.timeout(limit, self.key_locks.take(&target.address.key)).await;
         let _key_lock = key_lock.map_err(|_| ClusterError::Unreached)?;
-        self.swap_when(target, op, until_us, async { Ok(swap) }).await
+        self.swap_row_when(target, op, until_us, async { Ok(swap) }).await
     }
 
     /// Runs a compare-and-swap whose change `decided` supplies while the promises are being collected.
     ///
     /// It does not take the key's lock, because a caller that holds the lock of another key could deadlock with itself.
-    pub async fn swap_when<E: From<ClusterError> + Send>(
+    pub async fn swap_row_when<E: From<ClusterError> + Send>(
         &self,
         target: &Target,
         op: OpId,
@@ -94,11 +100,9 @@ impl Coordinator {
             }
             ConditionalOutcome::Refused(accepted) => Ok(Swapped::Refused(accepted)),
             ConditionalOutcome::Gated => Err(ClusterError::Gated.into()),
-            ConditionalOutcome::Unknown if result.full => Err(ClusterError::Full.into()),
-            ConditionalOutcome::Unknown => Err(ClusterError::Unknown.into()),
+            ConditionalOutcome::Unknown => Err(result.rejections.or_unknown().into()),
             ConditionalOutcome::Unreached if rejects_promises => Err(ClusterError::Gated.into()),
-            ConditionalOutcome::Unreached if result.full => Err(ClusterError::Full.into()),
-            ConditionalOutcome::Unreached => Err(ClusterError::Unreached.into()),
+            ConditionalOutcome::Unreached => Err(result.rejections.or_unreached().into()),
         }
     }
 }

@@ -14,6 +14,7 @@ use trellis_spec::version::VersionId::Null;
 use trellis_spec::version::attempts::must_read_log;
 
 use super::operations::ClusterError;
+use crate::coordinator::quorum::replies::Rejections;
 use crate::coordinator::routing::place::Target;
 use crate::coordinator::{AttemptResult, Contention, Coordinator};
 use crate::replica::cells::summary::Span;
@@ -53,7 +54,7 @@ impl Coordinator {
         let log = key.attempt_log(version);
         let may_be_shared = must_read_log::<NodeRules>(gate) && key.version(Null) == *owner;
         if may_be_shared {
-            match self.read(&Target::of(log.clone()), Fetch::Head).await {
+            match self.read_row(&Target::of(log.clone()), Fetch::Head).await {
                 Ok(found) if found.live().is_none() => {}
                 Ok(found) => return found.accepted.map_or(Finding::Unreached, Finding::Alive),
                 Err(_) => return Finding::Unreached,
@@ -84,7 +85,7 @@ impl Coordinator {
                 gate: None,
             };
             loop {
-                let page = self.list_as_it_is(&span, ReplyFilter::All).await?.page;
+                let page = self.list_unrepaired(&span, ReplyFilter::All).await?.page;
                 if page.live().any(|(_, row)| row.names(object)) {
                     return Ok(true);
                 }
@@ -107,8 +108,12 @@ impl Coordinator {
         let recovery = self.recovery.now();
         if !recovery.allows_deletion::<NodeRules>() {
             // The inquiry itself would write a tombstone, possibly to a shard that does not own the key.
-            let (outcome, gate, full) = (Finding::Unreached, Gate::default(), false);
-            return AttemptResult { outcome, gate, full };
+            let (outcome, gate, rejections) = (Finding::Unreached, Gate::default(), Rejections::default());
+            return AttemptResult {
+                outcome,
+                gate,
+                rejections,
+            };
         }
         let place = self.place_at(owner);
         let inquiry: Inquiry<Row, NodeRules> = Inquiry::new(place.sets.clone(), owner.clone(), version, until_us);

@@ -14,6 +14,7 @@ use trellis_spec::register::{
 };
 use trellis_spec::row::{Row, gate_of};
 use trellis_spec::stamp::Stamp;
+use trellis_storage::StorageFault;
 
 use crate::coordinator::quorum::poll::Replies;
 use crate::coordinator::routing::place::{Place, Spread, Subject, Target};
@@ -39,6 +40,9 @@ pub enum ClusterError {
     /// Too many disks are full. Nothing was acknowledged.
     #[error("too many disks are full")]
     Full,
+    /// Too many replicas cannot write for another reason than lack of space. Nothing was acknowledged.
+    #[error("too few replicas can write metadata: {0}")]
+    Unwritable(StorageFault),
     /// The other nodes contradict this node's clock. Nothing was written.
     #[error("this node's clock is out of sync with its peers")]
     Clock,
@@ -70,7 +74,7 @@ impl Found {
 
 impl Coordinator {
     /// A linearizable read.
-    pub async fn read(&self, target: &Target, fetch: Fetch) -> Result<Found, ClusterError> {
+    pub async fn read_row(&self, target: &Target, fetch: Fetch) -> Result<Found, ClusterError> {
         let place = self.place_at(&target.address);
         self.read_at(place, target.into(), fetch).await
     }
@@ -87,12 +91,12 @@ impl Coordinator {
     }
 
     /// A read that waits for every replica, and writes the newest value back to all of them.
-    pub async fn read_from_all(&self, target: &Target) -> Result<Found, ClusterError> {
+    pub async fn read_row_from_all(&self, target: &Target) -> Result<Found, ClusterError> {
         let place = self.place_row(&target.address.placement, &target.address.key, Spread::AllReplicas);
         self.read_at(place, target.into(), Fetch::Head).await
     }
 
-    /// Like [`Self::read_from_all`], for a row that this node stores in a partition.
+    /// Like [`Self::read_row_from_all`], for a row that this node stores in a partition.
     pub(crate) async fn write_back_to_all(&self, partition: Partition, stored: &[u8]) -> Result<Found, ClusterError> {
         let (place, key) = self.place_stored(partition, stored, Spread::AllReplicas);
         let gate = gate_of(&key);
@@ -156,17 +160,16 @@ impl Coordinator {
                 gate: result.gate,
             }),
             ReadOutcome::Gated => Err(ClusterError::Gated),
-            ReadOutcome::Unreached if result.full => Err(ClusterError::Full),
-            ReadOutcome::Unreached if lacks(NodeFlaw::UnreachedIsAbsent) => Ok(Found {
+            ReadOutcome::Unreached if !result.rejections.by_all && lacks(NodeFlaw::UnreachedIsAbsent) => Ok(Found {
                 accepted: None,
                 gate: result.gate,
             }),
-            ReadOutcome::Unreached => Err(ClusterError::Unreached),
+            ReadOutcome::Unreached => Err(result.rejections.or_unreached()),
         }
     }
 
     /// An unconditional write, in one round trip. It uses no stamp later than `until_us`.
-    pub async fn write(
+    pub async fn write_row(
         &self,
         target: &Target,
         op: OpId,
@@ -190,7 +193,7 @@ impl Coordinator {
     /// Writes under a stamp that was agreed on elsewhere. It never retries under another stamp, so a newer value is
     /// preserved.
     #[boxed]
-    pub async fn write_under(
+    pub async fn write_row_under(
         &self,
         target: &Target,
         op: OpId,
@@ -209,8 +212,7 @@ fn written(result: &AttemptResult<WriteOutcome>) -> Result<Stamp, ClusterError> 
     match result.outcome {
         WriteOutcome::Written(stamp) => Ok(stamp),
         WriteOutcome::Gated => Err(ClusterError::Gated),
-        WriteOutcome::Unknown if result.full => Err(ClusterError::Full),
-        WriteOutcome::Unknown if lacks(NodeFlaw::UnknownIsDone) => Ok(Stamp::ZERO),
-        WriteOutcome::Unknown => Err(ClusterError::Unknown),
+        WriteOutcome::Unknown if !result.rejections.by_all && lacks(NodeFlaw::UnknownIsDone) => Ok(Stamp::ZERO),
+        WriteOutcome::Unknown => Err(result.rejections.or_unknown()),
     }
 }

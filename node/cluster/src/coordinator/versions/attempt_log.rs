@@ -184,14 +184,14 @@ impl Log {
             let is_first = matches!((&self.usage, &self.seen), (LogUse::New, Some(None)));
             let seen = match self.seen.take() {
                 Some(seen) => seen,
-                None => coordinator.read(&row, Fetch::Head).await?.accepted,
+                None => coordinator.read_row(&row, Fetch::Head).await?.accepted,
             };
             let swap = AttemptLog::appending(seen.as_ref(), self.object, attempts);
             let op = OpId(coordinator.env.random_id());
             let appended = match is_first {
                 true => {
                     let content = swap.content;
-                    let written = coordinator.write(&row, op, content.clone(), until_us).await;
+                    let written = coordinator.write_row(&row, op, content.clone(), until_us).await;
                     written.map(|ballot| {
                         let base = None;
                         Swapped::Written(Accepted {
@@ -203,7 +203,7 @@ impl Log {
                     })
                 }
                 // The caller may hold the key lock of the current row.
-                false => coordinator.swap_when(&row, op, until_us, async { Ok(swap) }).await,
+                false => coordinator.swap_row_when(&row, op, until_us, async { Ok(swap) }).await,
             };
             match appended {
                 Ok(Swapped::Written(log)) => {
@@ -278,6 +278,9 @@ impl Coordinator {
             return false;
         };
         let (row, op) = (Target::of(address.clone()), OpId(self.env.random_id()));
-        matches!(self.swap(&row, op, removal, u64::MAX).await, Ok(Swapped::Written(_)))
+        matches!(
+            self.swap_row(&row, op, removal, u64::MAX).await,
+            Ok(Swapped::Written(_))
+        )
     }
 }

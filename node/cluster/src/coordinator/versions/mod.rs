@@ -333,12 +333,13 @@ impl Driver<'_> {
         let chosen = self.chosen();
         let (is_gated, has_proposed) = (self.quorum.tracker.is_gated, self.quorum.tracker.has_proposed());
         let result = self.quorum.finish(outcome);
+        let rejections = result.rejections;
         let outcome = match result.outcome {
             KeyOutcome::Gated => Err(ClusterError::Gated),
-            KeyOutcome::Unknown | KeyOutcome::Unavailable if result.full => Err(ClusterError::Full),
+            KeyOutcome::Unknown | KeyOutcome::Unavailable if rejections.by_all => Err(rejections.or_unreached()),
             KeyOutcome::Unknown if has_proposed => Err(ClusterError::Unknown),
             KeyOutcome::Unknown | KeyOutcome::Unavailable if is_gated => Err(ClusterError::Gated),
-            KeyOutcome::Unknown | KeyOutcome::Unavailable => Err(self.failure.unwrap_or(ClusterError::Unreached)),
+            KeyOutcome::Unknown | KeyOutcome::Unavailable => Err(self.failure.unwrap_or(rejections.or_unreached())),
             outcome @ (KeyOutcome::Written(_)
             | KeyOutcome::PreconditionFailed(_)
             | KeyOutcome::Found(_)

@@ -61,7 +61,10 @@ impl Collector {
             }
         }
         self.throttle_live_checks(1).await;
-        let found = self.coordinator.read(&Target::of(version.0.clone()), Fetch::Head).await;
+        let found = self
+            .coordinator
+            .read_row(&Target::of(version.0.clone()), Fetch::Head)
+            .await;
         let Some(row) = found.ok().and_then(|found| found.accepted) else {
             return Ok(false);
         };

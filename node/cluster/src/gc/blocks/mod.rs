@@ -448,7 +448,7 @@ fn has_passed(coordinator: &Coordinator, until_us: u64) -> bool {
 }
 
 async fn read_replacement(coordinator: &Coordinator, (owner, version): &Version) -> Replacement {
-    let found = coordinator.read(&Target::of(owner.clone()), Fetch::Head).await;
+    let found = coordinator.read_row(&Target::of(owner.clone()), Fetch::Head).await;
     match found.map(|found| found.accepted) {
         Ok(Some(held)) if held.content.live().is_some_and(|row| row.names(*version)) => Replacement::NotSeen(None),
         Ok(Some(held)) => Replacement::By(held.op),
@@ -472,6 +472,6 @@ pub async fn is_dead(coordinator: &Coordinator, reference: &BlockReference) -> b
 /// Returns proof that a version of the row `owner` is dead if the bucket of that row has been deleted.
 pub async fn deleted_with_bucket(coordinator: &Coordinator, owner: &Address, version: VersionId) -> Option<Dead> {
     let target = Target::of(Address::bucket(bucket_of(&owner.key)?));
-    let row = coordinator.read(&target, Fetch::Head).await.ok()?.into_live()?;
+    let row = coordinator.read_row(&target, Fetch::Head).await.ok()?.into_live()?;
     Dead::with_bucket::<NodeRules>(owner.clone(), version, row.bucket()?)
 }

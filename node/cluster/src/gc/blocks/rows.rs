@@ -158,7 +158,10 @@ impl Collector {
     /// The owners of the upload's object and its proposal deadline, if no further completion can propose it.
     async fn finished_upload(&mut self, upload: &Address) -> Option<(Vec<Address>, u64)> {
         self.throttle_live_checks(1).await;
-        let found = self.coordinator.read(&Target::of(upload.clone()), Fetch::Head).await;
+        let found = self
+            .coordinator
+            .read_row(&Target::of(upload.clone()), Fetch::Head)
+            .await;
         let found = found.inspect_err(|_| self.quiet.unsettle()).ok()?;
         let row = found.into_live()?.upload()?.clone();
         let fate = proposed_until::<NodeRules>(&row);
@@ -184,7 +187,7 @@ impl Collector {
         let op = OpId(self.coordinator.env.random_id());
         let written = self
             .coordinator
-            .write(&Target::of(address), op, Content::Tombstone, u64::MAX)
+            .write_row(&Target::of(address), op, Content::Tombstone, u64::MAX)
             .await;
         self.collected.rows += u64::from(written.is_ok());
     }

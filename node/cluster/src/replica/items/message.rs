@@ -2,16 +2,20 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use trellis_spec::causal::index::{Occupancy, Totals};
 use trellis_spec::causal::range::{RangeReport, Scanned};
 use trellis_spec::causal::sync::{SourcePage, Summary};
 use trellis_spec::causal::{Marker, Request, Response};
+use trellis_spec::peer::CallReply;
 use trellis_spec::quorum::NodeId;
 use trellis_spec::row::{Blob, BucketId, RowKey};
+use trellis_storage::StorageFault;
 
 use super::watches::WatchId;
 use crate::common::item_keys::{DirectedKey, ItemRange};
+use crate::replica::ReplyWithBody;
 
 /// A request, and how to respond to it.
 #[derive(Debug, Serialize, Deserialize)]
@@ -91,6 +95,39 @@ pub(crate) enum ItemReply {
     Watching(u64),
     /// The response does not fit the control lane. The request must be repeated on the bulk lane.
     TooLarge,
+}
+
+/// The reply to a call about items, with its decoded body.
+pub(crate) struct ItemResponse {
+    pub call_reply: CallReply,
+    /// `None` unless `call_reply` is [`CallReply::Items`].
+    pub reply: Option<ItemReply>,
+    /// The fault for which the replica rejected the request, if it named one.
+    pub fault: Option<StorageFault>,
+}
+
+impl ItemResponse {
+    pub(crate) fn served(call_reply: CallReply, reply: ItemReply) -> Self {
+        let (reply, fault) = (Some(reply), None);
+        ItemResponse {
+            call_reply,
+            reply,
+            fault,
+        }
+    }
+
+    pub(crate) fn rejected((call_reply, body): ReplyWithBody) -> Self {
+        let (reply, fault) = (None, StorageFault::decode(&body));
+        ItemResponse {
+            call_reply,
+            reply,
+            fault,
+        }
+    }
+
+    pub(crate) fn failed() -> Self {
+        Self::rejected((CallReply::Failed, Bytes::new()))
+    }
 }
 
 impl ItemCall {

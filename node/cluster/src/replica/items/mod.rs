@@ -36,7 +36,7 @@ use crate::common::item_keys::bucket_in;
 use crate::common::keyspace::{CellsError, PartitionEpoch};
 use crate::common::running_total::PartitionLocks;
 use crate::wire::{decode, encode};
-use message::{ItemCall, ItemMessage, ItemReply};
+use message::{ItemCall, ItemMessage, ItemReply, ItemResponse};
 use sums::Sums;
 use tables::Tables;
 use watches::{WatchId, Watched, Watches};
@@ -118,13 +118,13 @@ impl ItemReplica<'_> {
         at: RequestContext,
         call: &ItemCall,
         watch: Option<WatchId>,
-    ) -> (CallReply, Option<ItemReply>) {
+    ) -> ItemResponse {
         if !self.replica.may_serve_here().await {
-            return (CallReply::Failed, None);
+            return ItemResponse::failed();
         }
         match self.serve_items(at, call, watch).await {
-            Ok((call_reply, reply)) => (call_reply, Some(reply)),
-            Err(rejection) => (Box::pin(self.replica.error_reply(rejection)).await, None),
+            Ok((call_reply, reply)) => ItemResponse::served(call_reply, reply),
+            Err(rejection) => ItemResponse::rejected(Box::pin(self.replica.reject(rejection)).await),
         }
     }
 

@@ -146,6 +146,9 @@ impl<S: Scope> PartitionSync<'_, S> {
     async fn request_items(&self, node: NodeId, call: ItemCall) -> Option<ItemReply> {
         let calls = &self.coordinator.calls;
         let called = calls.call_items(node, &self.place, &call, None);
-        calls.transfer(node, Lane::Bulk, self.step_timeout(), called).await?.1
+        calls
+            .transfer(node, Lane::Bulk, self.step_timeout(), called)
+            .await?
+            .reply
     }
 }

@@ -53,7 +53,12 @@ fn the_collector_does_not_preempt_a_conditional_write() {
         assert!(is_dead(coordinator, &replaced).await, "the object is another version");
 
         let target = Target::of(replaced.owner.clone());
-        let old = coordinator.read(&target, Fetch::Full).await.unwrap().accepted.unwrap();
+        let old = coordinator
+            .read_row(&target, Fetch::Full)
+            .await
+            .unwrap()
+            .accepted
+            .unwrap();
         let newer = Accepted {
             ballot: coordinator.stamp(old.ballot),
             op: OpId([1; 16]),
@@ -112,7 +117,7 @@ fn conditional_write_succeeds_if_only_the_collector_intervened() {
                 content: Content::Tombstone,
             })
         };
-        let swapped = client.swap_when(&target, OpId([3; 16]), u64::MAX, decided).await;
+        let swapped = client.swap_row_when(&target, OpId([3; 16]), u64::MAX, decided).await;
         assert!(matches!(swapped, Ok(Swapped::Written(_))), "{swapped:?}");
     });
 }

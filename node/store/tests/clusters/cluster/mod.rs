@@ -19,6 +19,7 @@ mod misses;
 mod older_peers;
 mod on_disk;
 mod presence;
+mod read_only;
 mod redundancy;
 mod repairs;
 mod shards;

@@ -178,7 +178,7 @@ impl Cluster {
 
     async fn live(&self, address: Address) -> Option<Row> {
         let target = Target::of(address);
-        let read = self.stores[1].coordinator.read(&target, Fetch::Head).await;
+        let read = self.stores[1].coordinator.read_row(&target, Fetch::Head).await;
         read.unwrap().into_live()
     }
 

@@ -158,7 +158,7 @@ impl Cluster {
 
     async fn row(&self, address: &Address) -> Row {
         let target = Target::of(address.clone());
-        let found = self.stores[2].coordinator.read(&target, Fetch::Full).await;
+        let found = self.stores[2].coordinator.read_row(&target, Fetch::Full).await;
         found.unwrap().into_live().unwrap()
     }
 
@@ -167,7 +167,7 @@ impl Cluster {
         let (store, target) = (&self.stores[2], Target::of(address.clone()));
         let written = store
             .coordinator
-            .write(&target, store.coordinator.fresh_op(), Content::Value(row), u64::MAX);
+            .write_row(&target, store.coordinator.fresh_op(), Content::Value(row), u64::MAX);
         written.await.unwrap();
     }
 }

@@ -183,7 +183,7 @@ fn read_writes_back_no_value_that_a_forced_layout_has_lost() {
                     .unwrap();
             }
         };
-        let read = cluster.nodes[3].coordinator.read(&target, Fetch::Full);
+        let read = cluster.nodes[3].coordinator.read_row(&target, Fetch::Full);
         let (found, ()) = futures_util::future::join(read, force).await;
         assert_eq!(found.unwrap().accepted, held.cell.accepted);
         assert_eq!(stored().accepted, held.cell.accepted);

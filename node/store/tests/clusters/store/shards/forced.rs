@@ -395,10 +395,10 @@ fn writes_of_an_earlier_version_under_a_rolled_back_map_are_kept() {
         assert!(matches!(early, Err(StoreError::Unavailable(_))), "{early:?}");
         // Earlier versions do not wait, and neither the row nor the first shard shows the split.
         let (coordinator, index) = (&disaster.store().coordinator, BucketIndex::of(&disaster.cluster.bucket));
-        let row = coordinator.read(&index.object(&key("a")), Fetch::Full).await;
+        let row = coordinator.read_row(&index.object(&key("a")), Fetch::Full).await;
         let (target, content) = (index.object(&key("z")), row.unwrap().accepted.unwrap().content);
         coordinator
-            .write(&target, coordinator.fresh_op(), content, u64::MAX)
+            .write_row(&target, coordinator.fresh_op(), content, u64::MAX)
             .await
             .unwrap();
 
@@ -425,7 +425,7 @@ fn a_version_keeps_its_blocks_if_its_attempt_log_is_lost() {
             .await;
         let log = Target::of(rows.attempt_log(current.unwrap().unwrap().body.object().unwrap().version));
         coordinator
-            .write(&log, coordinator.fresh_op(), Content::Tombstone, u64::MAX)
+            .write_row(&log, coordinator.fresh_op(), Content::Tombstone, u64::MAX)
             .await
             .unwrap();
         disaster.fail_and_force().await;

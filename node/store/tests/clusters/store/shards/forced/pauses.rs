@@ -112,9 +112,9 @@ fn objects_uploads_and_tombstones_do_not_expire_before_the_reconciliation() {
         let (coordinator, index) = (&disaster.store().coordinator, BucketIndex::of(&disaster.cluster.bucket));
         let exist = async || {
             let uploads = index.span(index.uploads_from(b"", None), 10);
-            let uploads = coordinator.list(&uploads, ReplyFilter::All).await.unwrap().page;
+            let uploads = coordinator.list_rows(&uploads, ReplyFilter::All).await.unwrap().page;
             let mut uploads = uploads.live().filter_map(|(_, row)| row.upload());
-            let deleted = coordinator.read(&index.object(&key("deleted")), Fetch::Head).await;
+            let deleted = coordinator.read_row(&index.object(&key("deleted")), Fetch::Head).await;
             [
                 disaster.get("old").await.is_ok(),
                 uploads.any(|upload| upload.state == UploadState::Open),

@@ -1,0 +1,145 @@
+//! Clients learn that the metadata disks of replicas are read-only, whichever node they use and whatever they write.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use trellis_cluster::{ClusterError, Reason, Target};
+use trellis_s3api::bucket::BucketName;
+use trellis_s3api::error::StoreError;
+use trellis_s3api::object::condition::{EtagSet, WriteCondition};
+use trellis_s3api::store::ObjectStore;
+use trellis_s3api::store::items::{ItemKey, ItemStore, ItemWrite};
+use trellis_spec::register::{Content, OpId};
+use trellis_spec::row::{Address, BucketId};
+use trellis_storage::{Change, StorageFault};
+
+use super::{Cluster, INLINE_MAX_BYTES, Simulation};
+use crate::fixtures::origin;
+
+const SMALL: Bytes = Bytes::from_static(b"small");
+const SECOND: Duration = Duration::from_secs(1);
+/// The node that stores nothing in a cluster of four nodes with three owners.
+const GATEWAY: usize = 3;
+
+impl Cluster {
+    /// Makes the metadata disks of the first `count` nodes read-only, and has their stores notice it.
+    async fn remount_read_only(&self, simulation: &Simulation, count: usize) {
+        simulation.sleep(SECOND).await;
+        for node in &self.nodes[..count] {
+            node.durable.rows.set_read_only(true);
+            let probe = vec![(Bytes::from_static(b"probe"), Change::Remove)];
+            node.coordinator.replica.cells().rows.apply(probe).unwrap();
+        }
+        simulation.sleep(SECOND).await;
+    }
+
+    async fn insert_any_item(&self, at: usize) -> Result<(), StoreError> {
+        let (partition, sort) = ("partition".to_owned(), "sort".to_owned());
+        let write = ItemWrite {
+            key: ItemKey { partition, sort },
+            token: None,
+            value: Some(SMALL),
+        };
+        self.nodes[at].store.write_items(&self.bucket, vec![write]).await
+    }
+}
+
+fn if_absent() -> WriteCondition {
+    WriteCondition {
+        if_none_match: Some(EtagSet::Any),
+        ..WriteCondition::none()
+    }
+}
+
+#[track_caller]
+fn assert_names_cause<T>(result: Result<T, impl Display>) {
+    let error = result.err().expect("the write fails").to_string();
+    assert!(error.contains("mounted read-only"), "{error}");
+}
+
+#[test]
+fn every_write_through_every_node_names_the_cause_until_the_disks_are_writable() {
+    Simulation::run(1, |simulation| async move {
+        let cluster = Cluster::start(&simulation, 4, 3).await;
+        let (large, name) = (
+            Bytes::from(vec![7; INLINE_MAX_BYTES + 1]),
+            BucketName::parse("new").unwrap(),
+        );
+        cluster.put(0, "old", &SMALL).await.unwrap();
+        cluster.insert_any_item(0).await.unwrap();
+        cluster.remount_read_only(&simulation, 3).await;
+        for at in [0, GATEWAY] {
+            let store = &cluster.nodes[at].store;
+            assert_names_cause(cluster.put(at, "new", &SMALL).await);
+            assert_names_cause(cluster.put(at, "new", &large).await);
+            assert_names_cause(cluster.put_if(at, "new", &SMALL, if_absent()).await);
+            assert_names_cause(cluster.delete(at, "old").await);
+            assert_names_cause(cluster.insert_any_item(at).await);
+            assert_names_cause(store.create_bucket(&origin(), &name).await);
+            assert_names_cause(store.create_key("key", false).await);
+            assert_eq!(cluster.get(at, "old").await, Ok(SMALL));
+        }
+        cluster
+            .nodes
+            .iter()
+            .for_each(|node| node.durable.rows.set_read_only(false));
+        simulation.sleep(SECOND).await;
+        let writes = join_all([cluster.put(0, "new", &large), cluster.put(GATEWAY, "old", &large)]).await;
+        assert_eq!(writes, [Ok(()), Ok(())]);
+    });
+}
+
+#[test]
+fn write_of_a_version_names_the_cause() {
+    Simulation::run(2, |simulation| async move {
+        let cluster = Cluster::start(&simulation, 4, 3).await;
+        cluster.enable_versioning().await;
+        cluster.put(GATEWAY, "key", &SMALL).await.unwrap();
+        cluster.remount_read_only(&simulation, 3).await;
+        assert_names_cause(cluster.put(GATEWAY, "key", &SMALL).await);
+        assert_names_cause(cluster.delete(GATEWAY, "key").await);
+    });
+}
+
+#[test]
+fn write_that_one_replica_stored_still_has_an_unknown_outcome() {
+    Simulation::run(3, |simulation| async move {
+        let cluster = Cluster::three(&simulation).await;
+        cluster.remount_read_only(&simulation, 2).await;
+        assert_eq!(cluster.put(2, "key", &SMALL).await, Err(StoreError::OutcomeUnknown));
+        // Neither of these requests proposes a new value.
+        assert_names_cause(cluster.get(2, "key").await);
+        assert_names_cause(cluster.put_if(2, "other", &SMALL, if_absent()).await);
+    });
+}
+
+#[test]
+fn read_only_replica_is_not_reported_as_full() {
+    Simulation::run(4, |simulation| async move {
+        let cluster = Cluster::three(&simulation).await;
+        cluster.remount_read_only(&simulation, 1).await;
+        cluster.put(1, "key", &SMALL).await.unwrap();
+        simulation.sleep(SECOND).await;
+        let lacks = cluster.redundancy(1).await.lacks;
+        assert!(
+            !lacks.is_empty() && lacks.iter().all(|lack| lack.why != Reason::DiskFull),
+            "{lacks:?}"
+        );
+    });
+}
+
+#[test]
+fn released_methods_report_a_fault_as_a_full_disk() {
+    Simulation::run(5, |simulation| async move {
+        let cluster = Cluster::three(&simulation).await;
+        cluster.remount_read_only(&simulation, 3).await;
+        let target = Target::of(Address::object(BucketId(cluster.bucket.id.0), 1, b"key"));
+        let (coordinator, op) = (&cluster.nodes[0].coordinator, OpId([1; 16]));
+        let written = coordinator.write_row(&target, op, Content::Tombstone, u64::MAX).await;
+        assert_eq!(written, Err(ClusterError::Unwritable(StorageFault::ReadOnly)));
+        let written = coordinator.write(&target, op, Content::Tombstone, u64::MAX).await;
+        assert_eq!(written, Err(ClusterError::Full.into()));
+    });
+}
