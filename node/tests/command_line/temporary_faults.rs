@@ -174,6 +174,11 @@ fn block_disk_that_is_read_only_or_out_of_inodes_is_reported_and_used_again() {
     assert!(remount("nr_inodes=120"));
     server.wait_for_status("degraded", "out of inodes");
     assert_eq!(upload(4).status, 503);
+    let text = status(&["--config", &server.config]);
+    assert!(
+        text.contains("NO NEW BLOCKS") && !text.contains("accepting writes"),
+        "{text}"
+    );
     assert!(server.metric("trellis_disk_free_inodes").contains(&0));
     assert!(remount("nr_inodes=10000"));
     assert_eq!(upload(5).status, 200);

@@ -15,6 +15,7 @@ use trellis_admin::{
     self as admin, Assessment, BlockFolderStatus, HealthState, LayoutStatus, LegacyVerdict, LinkState, NoRole,
     NodeRole, NodeStatus, StatusReport, StorageStatus, Uplink, Verdict, describe_address_conflict,
 };
+use trellis_cluster::{DiskReport, DiskState};
 use trellis_storage::{FolderState, WriteAdmission};
 
 use super::names::Names;
@@ -148,7 +149,7 @@ too_few = layout.partitions_warning.as_ref().map_or_else(String::new, |text| for
         index = bytes(storage.index_bytes),
         blocks = bytes(storage.blocks_bytes),
         free = bytes(free_bytes(status, &status.data_folder).unwrap_or(writable)),
-        taking = taking(storage),
+        taking = taking(storage, own_disk(status, &status.data_folder).map(|disk| disk.state)),
         min_free = bytes(storage.min_free_bytes),
         start = storage.start_counter,
         returning = returning(storage),
@@ -162,8 +163,13 @@ too_few = layout.partitions_warning.as_ref().map_or_else(String::new, |text| for
 
 /// The free space of a local directory as the table of disks shows it, so that one disk has one figure.
 fn free_bytes(status: &admin::Status, directory: &str) -> Option<u64> {
+    own_disk(status, directory)?.free_bytes
+}
+
+/// This node's report about one of its directories.
+fn own_disk<'a>(status: &'a admin::Status, directory: &str) -> Option<&'a DiskReport> {
     let own = status.disks.iter().find(|node| node.id == status.id)?;
-    own.disks.iter().find(|disk| disk.folder == directory)?.free_bytes
+    own.disks.iter().find(|disk| disk.folder == directory)
 }
 
 /// The verdict, followed by each problem and its next step.
@@ -276,9 +282,15 @@ fn is_unwritable(storage: &StorageStatus) -> bool {
     storage.taking == WriteAdmission::Nothing && storage.free_bytes > storage.min_free_bytes
 }
 
-fn taking(storage: &StorageStatus) -> &'static str {
+/// The writes that the node accepts. `data` is the state of its data directory, which can show a fault before the row
+/// store meets it.
+fn taking(storage: &StorageStatus, data: Option<DiskState>) -> &'static str {
+    let is_unusable = |folder: &BlockFolderStatus| folder.how != FolderState::InUse || folder.free_bytes == Some(0);
+    let rejects_blocks = !storage.block_folders.is_empty() && storage.block_folders.iter().all(is_unusable);
     match storage.taking {
-        _ if is_unwritable(storage) => "NOT WRITABLE: only reads",
+        _ if is_unwritable(storage) || data == Some(DiskState::ReadOnly) => "NOT WRITABLE: only reads",
+        WriteAdmission::Everything if data == Some(DiskState::Full) => "OUT OF INODES: writes can fail",
+        WriteAdmission::Everything if rejects_blocks => "NO NEW BLOCKS: only small objects, reads and deletes",
         WriteAdmission::Everything => "accepting writes",
         WriteAdmission::Upkeep => "NEARLY FULL: only reads and deletes",
         WriteAdmission::Nothing => "FULL: only reads",
