@@ -109,6 +109,13 @@ fn expired_certificate_is_reported_until_sighup_loads_a_new_one() {
     server.wait_for_status("degraded", "has expired");
     assert_eq!(server.metric("trellis_certificate_expiry_timestamp_seconds"), [expiry]);
 
+    kill_process(server.process.id(), Signal::HUP).unwrap();
+    let is_warning = |line: &str| line.contains("after the reload") && line.contains("has expired");
+    let log = home.path().join("log");
+    server.process.wait_until("the reload logs a warning", || {
+        fs::read_to_string(&log).unwrap().lines().any(is_warning)
+    });
+
     fs::write(&key, "").unwrap();
     kill_process(server.process.id(), Signal::HUP).unwrap();
     server.wait_for_status("degraded", "cannot reload the certificates");

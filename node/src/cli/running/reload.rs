@@ -4,6 +4,7 @@ use std::io;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use trellis_env::Env;
+use trellis_s3api::front::WallTime;
 
 use crate::node::Node;
 
@@ -19,6 +20,7 @@ impl Reloads {
     /// Handles the signals in the background.
     pub(in crate::cli) fn apply_to(mut self, env: &Env, node: &Node) {
         let certificates = node.observer().certificates().cloned();
+        let clock = env.clock.clone();
         let reload = async move {
             while self.0.recv().await.is_some() {
                 let Some(certificates) = certificates.clone() else {
@@ -27,7 +29,12 @@ impl Reloads {
                 };
                 tracing::info!("received SIGHUP; reloading the certificates");
                 // The reload logs its own result.
-                let _ = tokio::task::spawn_blocking(move || certificates.reload()).await;
+                let reloaded = certificates.clone();
+                let _ = tokio::task::spawn_blocking(move || reloaded.reload()).await;
+                let now = WallTime::from_seconds((clock.wall_us() / 1_000_000).cast_signed());
+                for warning in certificates.warnings(now) {
+                    tracing::warn!("after the reload: {warning}");
+                }
             }
         };
         env.spawner.spawn("reload", Box::pin(reload));
