@@ -96,7 +96,7 @@ impl Coordinator {
             };
             let has_timers = !machine.is_waiting();
             match has_timers {
-                true => _ = quorum.start_deadline(),
+                true => quorum.start_deadline(),
                 false => quorum.stop_timers(),
             }
             let input = tokio::select! {

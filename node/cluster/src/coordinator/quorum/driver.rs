@@ -5,6 +5,7 @@
 
 use std::future::poll_fn;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -51,6 +52,17 @@ pub(in crate::coordinator) enum Timeout {
     Deadline,
 }
 
+/// The state of an attempt's deadline. Each stage is created only when it is reached, because most attempts end early.
+enum Deadline {
+    Stopped,
+    /// It started at this monotonic time, and the attempt has not had to wait yet.
+    Started(Duration),
+    FirstHalf(Boxed<'static, ()>),
+    /// This half is extended while a slow link is busy.
+    SecondHalf(Boxed<'static, ()>),
+    Expired,
+}
+
 /// The replicas of one attempt, its outstanding calls and its timers. A timer that is not running starts with the next
 /// wait.
 pub(in crate::coordinator) struct Quorum<'a> {
@@ -60,7 +72,7 @@ pub(in crate::coordinator) struct Quorum<'a> {
     calls: FuturesUnordered<Boxed<'static, RoundReply>>,
     /// The replies that [`Self::hold_replies`] has received.
     held: Vec<RoundReply>,
-    deadline: Option<Boxed<'static, ()>>,
+    deadline: Deadline,
     stragglers: Option<Boxed<'static, ()>>,
     /// Whether the deadline takes precedence over replies that have already arrived.
     has_strict_deadline: bool,
@@ -76,7 +88,7 @@ impl<'a> Quorum<'a> {
             tracker: ReplyTracker::default(),
             calls: FuturesUnordered::new(),
             held: Vec::new(),
-            deadline: None,
+            deadline: Deadline::Stopped,
             stragglers: None,
             has_strict_deadline: false,
             retries_rejections: false,
@@ -152,7 +164,7 @@ impl<'a> Quorum<'a> {
 
     /// Stops both timers.
     pub(in crate::coordinator) fn stop_timers(&mut self) {
-        (self.deadline, self.stragglers) = (None, None);
+        (self.deadline, self.stragglers) = (Deadline::Stopped, None);
     }
 
     /// Moves to the current view if it has changed, and returns the new replicas.
@@ -172,9 +184,10 @@ impl<'a> Quorum<'a> {
     }
 
     /// Starts the deadline, unless it is running.
-    pub(in crate::coordinator) fn start_deadline(&mut self) -> &mut Boxed<'static, ()> {
-        self.deadline
-            .get_or_insert_with(|| self.coordinator.deadline_at(&self.place))
+    pub(in crate::coordinator) fn start_deadline(&mut self) {
+        if matches!(self.deadline, Deadline::Stopped) {
+            self.deadline = Deadline::Started(self.coordinator.env.clock.monotonic());
+        }
     }
 
     fn poll_reply(&mut self, context: &mut Context<'_>) -> Poll<Result<RoundReply, Timeout>> {
@@ -200,7 +213,26 @@ impl<'a> Quorum<'a> {
     }
 
     fn poll_deadline(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        self.start_deadline().as_mut().poll(context)
+        let Coordinator { env, limits, calls, .. } = self.coordinator;
+        let limit = Duration::from_millis(limits.request_deadline_ms);
+        loop {
+            self.deadline = match &mut self.deadline {
+                Deadline::Stopped => Deadline::Started(env.clock.monotonic()),
+                Deadline::Started(at) => {
+                    let left = (*at + limit / 2).saturating_sub(env.clock.monotonic());
+                    Deadline::FirstHalf(env.clock.sleep(left))
+                }
+                Deadline::FirstHalf(timer) => {
+                    ready!(timer.as_mut().poll(context));
+                    Deadline::SecondHalf(calls.second_half_of_deadline(&self.place, limit))
+                }
+                Deadline::SecondHalf(timer) => {
+                    ready!(timer.as_mut().poll(context));
+                    Deadline::Expired
+                }
+                Deadline::Expired => return Poll::Ready(()),
+            };
+        }
     }
 
     /// If the round can no longer reach a quorum, the attempt ends instead of waiting for stragglers again.

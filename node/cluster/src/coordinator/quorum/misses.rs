@@ -1,6 +1,5 @@
 //! Records which replicas missed a write ([`crate::inventory::misses`]).
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use trellis_spec::layout::Partition;
@@ -13,38 +12,41 @@ use super::calls::Calls;
 use crate::coordinator::routing::place::Place;
 use crate::coordinator::routing::route::ShardRoute;
 use crate::inventory::misses::Miss;
+use crate::replica::Replica;
 
 /// The replicas that have not yet acknowledged a write that a majority has stored. Dropping it records the remaining
 /// ones as having missed the write.
 pub(crate) struct PendingAcks {
-    calls: Calls,
+    replica: Arc<Replica>,
     partition: Partition,
     route: Option<Arc<ShardRoute>>,
-    nodes: BTreeSet<NodeId>,
+    nodes: Vec<NodeId>,
 }
 
 impl PendingAcks {
     /// Starts with all replicas of the place outstanding.
     pub(crate) fn new(calls: &Calls, place: &Place) -> Self {
         PendingAcks {
-            calls: calls.clone(),
+            replica: calls.replica.clone(),
             partition: place.partition,
             route: place.route.clone(),
-            nodes: place.sets.members().into_iter().collect(),
+            nodes: place.sets.members(),
         }
     }
 
     /// Records the reply of one replica.
     pub(crate) fn record(&mut self, node: NodeId, ack: Result<(), Miss>) {
-        if self.nodes.remove(&node)
-            && let Err(why) = ack
-        {
+        let Some(index) = self.nodes.iter().position(|pending| *pending == node) else {
+            return;
+        };
+        self.nodes.remove(index);
+        if let Err(why) = ack {
             self.record_miss(node, why);
         }
     }
 
     fn record_miss(&self, node: NodeId, why: Miss) {
-        let (misses, at_us) = (&self.calls.replica.repairs().misses, self.calls.env.clock.wall_us());
+        let (misses, at_us) = (&self.replica.repairs().misses, self.replica.env.clock.wall_us());
         let replica = self.route.as_ref().and_then(|route| route.destination_replica(node));
         let (node, partition) = replica.unwrap_or((node, self.partition));
         misses.record(node, partition, why, at_us);

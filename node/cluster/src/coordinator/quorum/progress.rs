@@ -79,11 +79,19 @@ impl Calls {
     /// The deadline of an operation on rows or items. It is `limit`, unless a quorum is connected and the operation's
     /// messages may be queued on a busy slow link.
     pub(crate) fn request_deadline(&self, place: &Place, limit: Duration) -> Boxed<'static, ()> {
-        let (calls, place) = (self.clone(), place.clone());
         // Most operations end within the first half, and never read the meters.
         let first_half = self.env.clock.sleep(limit / 2);
+        let second_half = self.second_half_of_deadline(place, limit);
         Box::pin(async move {
             first_half.await;
+            second_half.await;
+        })
+    }
+
+    /// The second half of a [`Self::request_deadline`], which starts when it is first polled.
+    pub(super) fn second_half_of_deadline(&self, place: &Place, limit: Duration) -> Boxed<'static, ()> {
+        let (calls, place) = (self.clone(), place.clone());
+        Box::pin(async move {
             let mut period = limit - limit / 2;
             for _ in 0..REQUEST_TIMEOUTS_MAX {
                 let before = calls.transferred_bytes(&place);

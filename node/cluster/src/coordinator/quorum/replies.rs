@@ -153,7 +153,7 @@ impl ReplyTracker {
 
     /// Whether it is certain that no replica stored anything, because all disks are full or have a fault.
     fn is_full(&self, sets: &ReplicaSets) -> bool {
-        self.proposals <= 1 && sets.members().iter().all(|node| self.full.contains(node))
+        self.proposals <= 1 && !self.full.is_empty() && sets.members().iter().all(|node| self.full.contains(node))
     }
 
     /// Whether further waiting is pointless. While all rejections are due to disks, the remaining replies still

@@ -20,15 +20,16 @@ use crate::coordinator::{Contention, Coordinator};
 
 impl Coordinator {
     /// Runs `attempt` on a row to its end.
-    pub async fn run<A: Traced>(
-        &self,
-        row: impl Into<Subject<'_>>,
+    pub fn run<'a, A: Traced>(
+        &'a self,
+        row: impl Into<Subject<'a>>,
         place: Place,
         attempt: A,
         first: Stamp,
         contention: Contention,
-    ) -> AttemptResult<A::Outcome> {
-        self.run_when(row.into(), place, attempt, first, contention, None).await
+    ) -> impl Future<Output = AttemptResult<A::Outcome>> {
+        // An `async fn` would hold a second copy of the arguments.
+        self.run_when(row.into(), place, attempt, first, contention, None)
     }
 
     /// Like [`Self::run`], but holds back replies until `ready` completes, which the attempt sees as a slow network. If
