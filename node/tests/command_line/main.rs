@@ -4,6 +4,7 @@
 
 mod access;
 mod admin_port;
+mod bandwidth;
 mod cli_reference;
 mod clock;
 mod cluster_secret;

@@ -78,7 +78,7 @@ def parse_arguments() -> argparse.Namespace:
     add("--tcp", default="cubic", help="congestion control (%(default)s, as in most distributions)")
     add("--port", type=int, default=13100, help="first port inside the namespaces (%(default)s)")
     add("--set", type=setting, action="append", default=[], metavar="KEY=VALUE", help="a setting for every node")
-    add("--cap-key", default="limits.background_bytes_per_s", help="the setting that `cap` tests (%(default)s)")
+    add("--cap-key", default="bandwidth.background_bytes_per_s", help="the setting that `cap` tests (%(default)s)")
     add("--child", help=argparse.SUPPRESS)
     arguments = parser.parse_intermixed_args()
     if unknown := sorted(set(arguments.scenarios) - set(SCENARIOS)):

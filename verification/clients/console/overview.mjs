@@ -66,3 +66,28 @@ export async function checkFullDisk(page, address) {
   await page.locator(".zone", { hasText: "attic" }).getByText("disk full").waitFor();
   await page.unroute("**/v1/status");
 }
+
+/** Sets and removes a scheduled limit, and returns to the overview. @param {Page} page @param {string} address */
+export async function checkBandwidth(page, address) {
+  const { go } = tools(page, address);
+  await go("/cluster");
+  await page
+    .locator(".links")
+    .getByText(/^[\d.]+ [kM]bit\/s$/)
+    .first()
+    .waitFor();
+  const zone = page.locator(".limits tr", { hasText: "attic" });
+  await zone.getByRole("button").click();
+  await page.getByRole("button", { name: "Add daily period" }).click();
+  await page.getByLabel("Mbit/s", { exact: true }).fill("2");
+  await page.getByLabel("Offset from UTC").fill("+01:00");
+  await portray(page, "bandwidth-limit");
+  await page.getByRole("button", { name: "Save" }).click();
+  await zone.getByText("2.0 Mbit/s from 07:00 to 23:00 UTC+01:00, otherwise unlimited").waitFor();
+  await portray(page, "bandwidth");
+  await zone.getByRole("button").click();
+  await page.getByLabel("Remove this limit").check();
+  await page.getByRole("button", { name: "Save" }).click();
+  await zone.getByText("default", { exact: true }).waitFor();
+  await page.getByRole("link", { name: "Overview", exact: true }).click();
+}

@@ -8,7 +8,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 
 import { portray, signedIn } from "./browser.mjs";
-import { checkFullDisk, checkTrafficAndMap, checkWebsiteUrl } from "./overview.mjs";
+import { checkBandwidth, checkFullDisk, checkTrafficAndMap, checkWebsiteUrl } from "./overview.mjs";
 
 const WAIT = { timeout: 60_000 };
 
@@ -126,6 +126,7 @@ export async function loseAndReplace(browser, program) {
       nodes.map(({ s3 }) => s3),
     );
     await checkWebsiteUrl(page, first.console);
+    await checkBandwidth(page, first.console);
     await checkFullDisk(page, first.console);
 
     // Without a quorum, both the open page and a new session name the unreachable nodes.

@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "test helpers fail like tests")]
 
+mod bandwidth;
 mod blocks_references;
 mod common_amount;
 mod common_item_keys;

@@ -57,7 +57,7 @@ impl Throttle {
     }
 
     /// Whether this node or a peer is serving clients.
-    pub(crate) fn is_busy(&self) -> bool {
+    pub fn is_busy(&self) -> bool {
         let here = self
             .last_client_operation
             .was_within(BUSY_PERIOD, self.env.clock.monotonic());

@@ -16,8 +16,8 @@ async fn start(simulation: &Simulation, nodes: u8) -> Cluster {
     Cluster::start_with(simulation, nodes, nodes.into(), 3, Limits::default()).await
 }
 
-/// The requests per second that an average node of an idle cluster serves.
-fn idle_request_rate(nodes: u8) -> u64 {
+/// The requests per second that an average node serves while the cluster is idle, and while all nodes have clients.
+fn periodic_request_rates(nodes: u8) -> [u64; 2] {
     Simulation::run(1, |simulation| async move {
         const MEASURED_S: u32 = 12;
         let cluster = start(&simulation, nodes).await;
@@ -25,19 +25,32 @@ fn idle_request_rate(nodes: u8) -> u64 {
             let each = cluster.nodes.iter();
             each.map(|node| node.pulled.replies.load(Ordering::Relaxed)).sum()
         };
-        simulation.sleep(3 * SECOND).await;
-        let before = served();
-        simulation.sleep(MEASURED_S * SECOND).await;
-        (served() - before) / u64::from(MEASURED_S) / u64::from(nodes)
+        simulation.sleep(20 * SECOND).await;
+        let mut rates = [0; 2];
+        for (rate, has_clients) in rates.iter_mut().zip([false, true]) {
+            let before = served();
+            for _ in 0..MEASURED_S {
+                for node in cluster.nodes.iter().filter(|_| has_clients) {
+                    node.coordinator.note_operation();
+                }
+                simulation.sleep(SECOND).await;
+            }
+            *rate = (served() - before) / u64::from(MEASURED_S) / u64::from(nodes);
+        }
+        rates
     })
 }
 
 #[test]
-fn idle_request_rate_of_a_node_does_not_grow_with_the_cluster() {
-    let (smaller, larger) = (idle_request_rate(21), idle_request_rate(41));
-    // Ten greetings, three gossip exchanges, and some digest comparisons.
-    assert!((12..=20).contains(&smaller), "{smaller} requests per second");
-    assert!((12..=smaller + 1).contains(&larger), "{larger} after {smaller}");
+fn periodic_request_rate_of_a_node_does_not_grow_with_the_cluster() {
+    let ([idle, smaller], [larger_idle, larger]) = (periodic_request_rates(21), periodic_request_rates(41));
+    assert!(
+        idle <= 2 && larger_idle <= 2,
+        "{idle} and {larger_idle} requests per second"
+    );
+    // Ten greetings, and some digest comparisons.
+    assert!((9..=14).contains(&smaller), "{smaller} requests per second");
+    assert!((9..=smaller + 2).contains(&larger), "{larger} after {smaller}");
 }
 
 #[test]

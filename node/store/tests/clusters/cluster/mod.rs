@@ -2,6 +2,7 @@
 //!
 //! This file tests corrupt, full and stale disks, and clock skew.
 
+mod background_limits;
 mod bucket_deletions;
 mod clocks;
 mod content_addressing;
@@ -12,6 +13,7 @@ mod corrupt_versions;
 mod corruption;
 mod due;
 mod events;
+mod idle;
 mod items;
 mod large;
 mod lost;

@@ -50,6 +50,7 @@ export function Bandwidth({ layout, status }) {
       html`<div class="cards">
         <section class="card">
           <h3>Links</h3>
+          <p class="hint">For client requests and background work together.</p>
           <${Links} report=${report} name=${name} />
         </section>
         <section class="card">

@@ -1,0 +1,192 @@
+//! The limits on background traffic between zones.
+
+use std::time::Duration;
+
+use trellis_cluster::bandwidth::limit::{BandwidthLimit, BandwidthLimits, LIMITS_ENTRY};
+use trellis_cluster::coordinator::background::NodeLimit;
+use trellis_cluster::{Reason, Worker, assess_redundancy};
+use trellis_link::SINCE_BANDWIDTH;
+use trellis_spec::row::Blob;
+
+use super::slow_fetches::{MIB, SECOND, SLOW_BYTES_PER_S, distinct_body, least_time};
+use super::{Cluster, INLINE_MAX_BYTES, Simulation};
+
+/// The bytes by which a sender may be ahead of its limit: one block, and some rows.
+const BURST_BYTES: u64 = 3 * MIB as u64 / 2;
+
+fn default_limit(bytes_per_s: Option<u64>) -> BandwidthLimits {
+    let limit = BandwidthLimit {
+        bytes_per_s,
+        schedule: Vec::new(),
+        utc_offset: None,
+    };
+    BandwidthLimits {
+        default: Some(limit),
+        ..BandwidthLimits::default()
+    }
+}
+
+impl Cluster {
+    /// Three nodes, of which only the first has a role, and stores these objects.
+    async fn with_one_sender(simulation: &Simulation, objects: u8, bytes: usize) -> Self {
+        let cluster = Cluster::start(simulation, 3, 1).await;
+        for number in 0..objects {
+            let body = distinct_body(number, bytes);
+            cluster.put(0, &number.to_string(), &body).await.unwrap();
+        }
+        cluster
+    }
+
+    fn configure_limit(&self, at: usize) {
+        self.nodes[at].coordinator.replica.bandwidth.configure(SLOW_BYTES_PER_S);
+    }
+
+    async fn set_limits(&self, at: usize, limits: &BandwidthLimits) {
+        let (store, (kind, name)) = (&self.nodes[at].store, LIMITS_ENTRY);
+        let before = store.entry(kind, name).await.unwrap().map(|entry| entry.made_by);
+        let text = Blob::from(&serde_json::to_vec(limits).unwrap()[..]);
+        assert!(store.change_entry(kind, name, before, Some(text)).await.unwrap());
+    }
+
+    fn total_sent_by(&self, from: usize) -> u64 {
+        let sent = |to| self.world.network.sent_bytes(self.link_id(from), self.link_id(to));
+        (0..self.nodes.len()).filter(|to| *to != from).map(sent).sum()
+    }
+
+    fn has_migrated(&self) -> bool {
+        self.nodes.iter().all(|node| {
+            let known = node.coordinator.layouts().now();
+            let report = node
+                .coordinator
+                .replica
+                .repairs()
+                .evidence(&node.coordinator.env, &known);
+            known.newest().0 > 1 && report.unsynced.is_empty()
+        })
+    }
+
+    /// Waits until `is_done`, and returns the time that took. Asserts that these senders keep to the slow rate.
+    async fn run_limited(&self, simulation: &Simulation, senders: &[usize], is_done: impl Fn() -> bool) -> Duration {
+        let started = simulation.now();
+        let before: Vec<u64> = senders.iter().map(|from| self.total_sent_by(*from)).collect();
+        while !is_done() {
+            simulation.sleep(SECOND).await;
+            let elapsed = simulation.now() - started;
+            assert!(elapsed < 300 * SECOND, "the transfer does not finish");
+            for (from, before) in senders.iter().zip(&before) {
+                let (sent, allowed) = (self.total_sent_by(*from) - before, elapsed.as_secs() * SLOW_BYTES_PER_S);
+                assert!(
+                    sent < allowed * 105 / 100 + BURST_BYTES,
+                    "{from} sent {sent} in {elapsed:?}"
+                );
+            }
+        }
+        simulation.now() - started
+    }
+}
+
+#[test]
+fn sender_keeps_to_its_limit_and_reaches_it_when_several_nodes_fetch() {
+    for (objects, bytes) in [(1, 8 * MIB), (100, INLINE_MAX_BYTES + 1), (100, INLINE_MAX_BYTES)] {
+        Simulation::run(1, move |simulation| async move {
+            let cluster = Cluster::with_one_sender(&simulation, objects, bytes).await;
+            (0..3).for_each(|at| cluster.configure_limit(at));
+            cluster.change(0, &[1, 2, 3]).await;
+            let took = cluster
+                .run_limited(&simulation, &[0, 1, 2], || cluster.has_migrated())
+                .await;
+            let least = least_time(2 * usize::from(objects) * bytes, 1);
+            assert!(took < least * 5 / 4, "{took:?} for objects of {bytes} bytes");
+        });
+    }
+}
+
+#[test]
+fn repair_under_a_limit_uses_all_senders_and_reports_its_remaining_time() {
+    Simulation::run(2, |simulation| async move {
+        let mut cluster = Cluster::three(&simulation).await;
+        cluster.set_limits(0, &default_limit(Some(SLOW_BYTES_PER_S))).await;
+        cluster.nodes[2].process.crash();
+        cluster.put(0, "large", &distinct_body(1, 48 * MIB)).await.unwrap();
+        simulation.sleep(15 * SECOND).await;
+        cluster.restart(2, cluster.nodes[2].durable.rows.clone());
+        let (started, repairing) = (simulation.now(), &cluster.nodes[2].coordinator);
+        let has_blocks = |blocks| repairing.replica.repairs().repaired.now().blocks >= blocks;
+        cluster.run_limited(&simulation, &[0, 1], || has_blocks(20)).await;
+
+        let redundancy = assess_redundancy(&cluster.nodes[0].coordinator).await;
+        let is_copying = |why| matches!(why, Reason::Missed | Reason::Comparing);
+        let lack = redundancy.lacks.iter().find(|lack| is_copying(lack.why)).unwrap();
+        let left_s = cluster
+            .run_limited(&simulation, &[0, 1], || has_blocks(48))
+            .await
+            .as_secs();
+        assert!(
+            lack.left_s.unwrap().abs_diff(left_s) < left_s / 3,
+            "{left_s} s: {:?}",
+            redundancy.lacks
+        );
+        let took = simulation.now() - started;
+        assert!(took < least_time(48 * MIB, 2) * 5 / 4, "{took:?}");
+        let report = repairing
+            .replica
+            .repairs()
+            .workers
+            .of(&repairing.env, Worker::Comparison);
+        assert_eq!(report.unwrap().last_error, None);
+    });
+}
+
+#[test]
+fn very_low_limit_delays_no_client_and_can_be_lifted_during_a_transfer() {
+    Simulation::run(3, |simulation| async move {
+        let cluster = Cluster::with_one_sender(&simulation, 1, 8 * MIB).await;
+        cluster.configure_limit(0);
+        cluster.set_limits(0, &default_limit(Some(10_000))).await;
+        cluster.change(0, &[1, 2, 3]).await;
+        simulation.sleep(60 * SECOND).await;
+        assert!(cluster.total_sent_by(0) < BURST_BYTES, "{}", cluster.total_sent_by(0));
+
+        let started = simulation.now();
+        assert_eq!(cluster.get(1, "0").await.unwrap(), distinct_body(0, 8 * MIB));
+        cluster.put(0, "new", &distinct_body(9, 4 * MIB)).await.unwrap();
+        assert!(simulation.now() - started < SECOND);
+
+        assert!(!cluster.has_migrated());
+        cluster.set_limits(0, &default_limit(None)).await;
+        let took = cluster.run_limited(&simulation, &[], || cluster.has_migrated()).await;
+        assert!(took < 8 * SECOND, "{took:?}");
+    });
+}
+
+#[test]
+fn traffic_within_a_zone_is_not_limited_and_its_nodes_share_the_limit() {
+    Simulation::run(4, |simulation| async move {
+        let mut cluster = Cluster::with_one_sender(&simulation, 1, 8 * MIB).await;
+        cluster.set_limits(0, &default_limit(Some(SLOW_BYTES_PER_S))).await;
+        let zone = cluster.world.members[0].zone.clone();
+        cluster.world.members[1].zone = zone;
+        cluster.change(0, &[2]).await;
+        let took = cluster.run_limited(&simulation, &[], || cluster.has_migrated()).await;
+        assert!(took < 5 * SECOND, "{took:?}");
+        let coordinator = &cluster.nodes[2].coordinator;
+        for (at, share) in [(0, SLOW_BYTES_PER_S / 2), (2, SLOW_BYTES_PER_S)] {
+            let limit = coordinator.background_limit(cluster.nodes[at].member.id, SECOND).await;
+            assert_eq!(limit, NodeLimit::Share(Some(share)));
+        }
+    });
+}
+
+#[test]
+fn receiver_applies_the_limit_for_a_sender_of_an_earlier_release() {
+    Simulation::run(5, |simulation| async move {
+        let cluster = Cluster::with_one_sender(&simulation, 1, 8 * MIB).await;
+        cluster
+            .world
+            .network
+            .set_version(cluster.link_id(0), SINCE_BANDWIDTH - 1);
+        cluster.configure_limit(1);
+        cluster.change(0, &[2]).await;
+        cluster.run_limited(&simulation, &[0], || cluster.has_migrated()).await;
+    });
+}
