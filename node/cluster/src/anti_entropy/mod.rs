@@ -19,7 +19,8 @@ pub mod scrub_log;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{join_all, join3};
+use futures_util::future::{join, join_all, join3};
+use tokio::sync::Notify;
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_spec::digest::leaves::{Extent, LeafSet};
@@ -126,8 +127,14 @@ impl Repairer {
             return;
         }
         workers.begin(env, Worker::Comparison, repairs.due.len() as u64);
-        let checks = (0..CONCURRENT_CHECKS).map(|_| self.check_until_none_due());
-        let retries = join_all(checks).await.concat();
+        let finished = Notify::new();
+        let checks = async {
+            let checks = (0..CONCURRENT_CHECKS).map(|_| self.check_until_none_due(None));
+            let retries = join_all(checks).await.concat();
+            finished.notify_one();
+            retries
+        };
+        let (retries, ()) = join(checks, self.check_rows_until(&finished)).await;
         let repaired = repairs.repaired.now();
         if repaired != before {
             tracing::info!(?repaired, "anti-entropy repair restored missing data");
@@ -145,11 +152,30 @@ impl Repairer {
         }
     }
 
-    /// Checks partitions one at a time until none is due. Returns those that need a retry.
-    async fn check_until_none_due(&self) -> Vec<(Partition, Priority)> {
+    /// Checks the partitions of rows that become due during a long round. Copying blocks under a bandwidth limit can
+    /// occupy all other checks for hours, and local reads depend on recent comparisons.
+    async fn check_rows_until(&self, finished: &Notify) {
+        while self
+            .coordinator
+            .env
+            .timeout(ROUND_DELAY, finished.notified())
+            .await
+            .is_err()
+        {
+            let rows = self.coordinator.replica.partitions_of_rows();
+            let retries = self.check_until_none_due(Some(&rows)).await;
+            if !retries.is_empty() {
+                self.retry_later(retries);
+            }
+        }
+    }
+
+    /// Checks all partitions, or those in a sorted list, until none is due. Returns those that need a retry.
+    async fn check_until_none_due(&self, among: Option<&[Partition]>) -> Vec<(Partition, Priority)> {
         let (workers, env) = (&self.repairs().workers, &self.coordinator.env);
         let mut retries = Vec::new();
-        while let Some(guard) = self.repairs().due.take() {
+        let is_wanted = |partition: Partition| among.is_none_or(|among| among.binary_search(&partition).is_ok());
+        while let Some(guard) = self.repairs().due.take_among(is_wanted) {
             let partition = guard.partition;
             let mut started_check = SyncCheck {
                 until_us: env.clock.wall_us(),

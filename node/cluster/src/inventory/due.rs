@@ -60,11 +60,16 @@ impl Due {
 
     /// Dequeues the first partition that is not already being checked.
     pub fn take(&self) -> Option<CheckGuard<'_>> {
+        self.take_among(|_| true)
+    }
+
+    /// Like [`Due::take`], for the partitions that match the predicate.
+    pub fn take_among(&self, is_wanted: impl Fn(Partition) -> bool) -> Option<CheckGuard<'_>> {
         let mut table = self.table();
         let free = table
             .waiting
             .iter()
-            .filter(|(partition, _)| !table.in_progress.contains(partition));
+            .filter(|(partition, _)| !table.in_progress.contains(partition) && is_wanted(**partition));
         let (partition, (priority, _)) = free
             .min_by_key(|(partition, rank)| (**rank, **partition))
             .map(|(partition, rank)| (*partition, *rank))?;

@@ -138,6 +138,32 @@ fn repair_under_a_limit_uses_all_senders_and_reports_its_remaining_time() {
 }
 
 #[test]
+fn rows_are_repaired_while_blocks_wait_for_the_limit() {
+    Simulation::run(6, |simulation| async move {
+        let mut cluster = Cluster::three(&simulation).await;
+        cluster.set_limits(0, &default_limit(Some(10_000))).await;
+        cluster.nodes[2].process.crash();
+        cluster.put(0, "large", &distinct_body(1, 32 * MIB)).await.unwrap();
+        simulation.sleep(15 * SECOND).await;
+        cluster.restart(2, cluster.nodes[2].durable.rows.clone());
+        simulation.sleep(30 * SECOND).await;
+
+        cluster.world.network.cut(cluster.link_id(0), cluster.link_id(2));
+        cluster.put(0, "missed", &distinct_body(2, 100)).await.unwrap();
+        let repaired = || cluster.nodes[2].coordinator.replica.repairs().repaired.now();
+        let before = repaired();
+        simulation.sleep(5 * SECOND).await;
+        cluster.world.network.heal();
+        simulation.sleep(30 * SECOND).await;
+        assert!(
+            repaired().rows > before.rows && repaired().blocks < 32,
+            "{:?}",
+            repaired()
+        );
+    });
+}
+
+#[test]
 fn very_low_limit_delays_no_client_and_can_be_lifted_during_a_transfer() {
     Simulation::run(3, |simulation| async move {
         let cluster = Cluster::with_one_sender(&simulation, 1, 8 * MIB).await;
