@@ -20,7 +20,7 @@ pub struct ConfigFile {
     pub node: Config,
     /// The K2V API.
     pub k2v: K2vConfig,
-    /// The limit on background traffic.
+    /// The use of the links between nodes.
     pub bandwidth: BandwidthConfig,
 }
 
@@ -50,6 +50,8 @@ pub struct BandwidthConfig {
     /// The limit on the data that this node sends to other zones for repairs, migrations and shard moves. 0 means
     /// unlimited. A limit that an operator sets at run time takes precedence.
     pub background_bytes_per_s: u64,
+    /// Whether uploads skip the blocks that the replicas already have.
+    pub deduplicate_uploads: bool,
 }
 
 impl BandwidthConfig {

@@ -248,6 +248,7 @@ impl Node {
         };
         let (node, mesh) = builder.connect(wrapping, attach)?;
         let (standing, coordinator, store) = (node.standing.clone(), node.coordinator.clone(), node.store.clone());
+        coordinator.uplink.set_deduplicates(bandwidth.deduplicate_uploads);
         let watch = watch(&blocks, &coordinator)?;
         let stop = CancellationToken::new();
         if let Some(guard) = provisional.map(|provisional| provisional.guard(env, &mesh, &standing)) {
