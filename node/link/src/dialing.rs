@@ -219,7 +219,7 @@ async fn use_connection(shared: &Shared, peer: &Peer, address: Option<String>, l
     let version = handshake::version(&stream);
     let connection = shared.connection(peer.id, lane, version, Side::Dialer);
     let calling = Arc::new(Calling::new(connection, version));
-    peer.connected(lane, Arc::clone(&calling), address.clone());
+    let stop = peer.connected(lane, Arc::clone(&calling), address.clone());
     shared.roster.changed();
     match address.as_deref() {
         Some(address) => tracing::info!(peer = %peer.id, address, ?lane, version, "connected"),
@@ -232,9 +232,13 @@ async fn use_connection(shared: &Shared, peer: &Peer, address: Option<String>, l
     // During shutdown, outgoing calls are abandoned last, because the requests still being served may depend on them.
     let close_reason = calling
         .connection
-        .run(stream, &receiver, &peer.stop, std::future::pending())
+        .run(stream, &receiver, &stop, std::future::pending())
         .await;
     peer.lost(lane);
+    if lane == Lane::Control {
+        // A new address or a restarted router breaks both connections, but an idle one would fail only when it is used.
+        peer.close_if_silent(Lane::Bulk, Duration::from_millis(shared.timing.peer_silence_ms / 2));
+    }
     calling.close();
     tracing::info!(peer = %peer.id, ?lane, ending = %close_reason, "connection closed");
 }

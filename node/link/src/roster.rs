@@ -52,6 +52,8 @@ struct Addresses {
 struct LaneSlot {
     state: SlotState,
     connections: u64,
+    /// Closes the current connection.
+    stop: CancellationToken,
     /// Takes a reversed connection while the lane is waiting for one.
     reversed: Option<oneshot::Sender<Stream>>,
     /// The distinct failures that have been logged since the last connection.
@@ -201,6 +203,7 @@ impl Peer {
             Mutex::new(LaneSlot {
                 state: SlotState::Connecting,
                 connections: 0,
+                stop: CancellationToken::new(),
                 reversed: None,
                 reasons: Vec::new(),
             })
@@ -293,14 +296,26 @@ impl Peer {
         }
     }
 
-    pub(crate) fn connected(&self, lane: Lane, calling: Arc<Calling>, address: Option<String>) {
+    /// Records a new connection, and returns the token that closes it.
+    pub(crate) fn connected(&self, lane: Lane, calling: Arc<Calling>, address: Option<String>) -> CancellationToken {
+        let stop = self.stop.child_token();
         self.addresses().last = address;
         let mut slot = self.slot(lane);
         slot.connections += 1;
+        slot.stop = stop.clone();
         slot.reasons.clear();
         slot.state = SlotState::Connected(calling);
         drop(slot);
         *self.taken() = None;
+        stop
+    }
+
+    /// Closes the connection of a lane if it has received nothing for this long.
+    pub(crate) fn close_if_silent(&self, lane: Lane, limit: Duration) {
+        let slot = self.slot(lane);
+        if matches!(&slot.state, SlotState::Connected(calling) if calling.connection.silence() >= limit) {
+            slot.stop.cancel();
+        }
     }
 
     pub(crate) fn lost(&self, lane: Lane) {

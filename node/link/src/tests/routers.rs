@@ -101,9 +101,9 @@ async fn peer_that_only_dials_out_is_called_through_reversed_connections_also_af
         assert_calls_succeed(&second, one.id()).await;
 
         router.flow.send_replace(Flow::Nothing);
-        for lane in [Lane::Control, Lane::Bulk] {
-            assert!(first.call(two.id(), lane, message("x", "")).await.is_err());
-        }
+        assert!(first.call(two.id(), Lane::Control, message("x", "")).await.is_err());
+        let is_closed = |peer: &PeerStatus| !matches!(peer.bulk.state, LaneState::Connected { .. });
+        first.until(|peers| peers.iter().all(is_closed)).await;
         router.flow.send_replace(Flow::Everything);
         connected(&first).await;
         assert_calls_succeed(&first, two.id()).await;
