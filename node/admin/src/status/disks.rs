@@ -69,7 +69,8 @@ impl DiskMonitor {
         loop {
             for disk in self.current().await {
                 // Nothing may be written to the mount point of a missing disk.
-                if !matches!(disk.state, DiskState::Away | DiskState::Resting | DiskState::ReadOnly) {
+                let is_in_use = !matches!(disk.state, DiskState::Away | DiskState::Resting | DiskState::ReadOnly);
+                if is_in_use || (disk.state == DiskState::ReadOnly && self.probes.is_read_only(&disk.folder)) {
                     self.probes.start(&disk.folder, self.env.clock.monotonic(), touch);
                 }
                 let before = states.insert(disk.folder.clone(), disk.state);
@@ -90,6 +91,9 @@ impl DiskMonitor {
             if let Some(waited) = self.probes.stalled_for(&disk.folder, now) {
                 disk.state = DiskState::Stalled;
                 disk.why = Some(format!("a write has been pending for {} s", waited.as_secs()));
+            } else if disk.state == DiskState::InUse && self.probes.is_read_only(&disk.folder) {
+                disk.state = DiskState::ReadOnly;
+                disk.why = Some(StorageFault::ReadOnly.to_string());
             }
         }
         disks

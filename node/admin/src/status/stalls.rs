@@ -2,8 +2,11 @@
 //!
 //! A probe updates the modification time of a directory and syncs it. That is a real write, but it creates no file and
 //! needs no free space. Each directory has at most one probe in flight, so a stalled disk blocks one thread.
+//!
+//! A probe also detects a file system that the kernel has made read-only after an error, which its mount flags may not
+//! show.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
 use std::path::Path;
@@ -16,9 +19,14 @@ use tokio::task::JoinHandle;
 /// A disk is stalled once a probe has been in flight for this long: twice the default deadline of a request.
 pub(super) const STALL_THRESHOLD: Duration = Duration::from_secs(10);
 
-/// The probes in flight: their directories, and their start in monotonic time.
+/// The state of the probes of all directories.
 #[derive(Debug, Default)]
-pub(super) struct Probes(Mutex<BTreeMap<String, Duration>>);
+pub(super) struct Probes {
+    /// The probes in flight: their directories, and their start in monotonic time.
+    in_flight: Mutex<BTreeMap<String, Duration>>,
+    /// The directories whose last probe found a read-only file system.
+    read_only: Mutex<BTreeSet<String>>,
+}
 
 impl Probes {
     /// Runs `probe` on a blocking thread, unless the previous probe of this directory is still in flight.
@@ -36,9 +44,12 @@ impl Probes {
         let (probes, directory) = (self.clone(), directory.to_owned());
         Some(tokio::task::spawn_blocking(move || {
             // A write that fails is not a stall. The stores report their own I/O errors.
-            if let Err(error) = probe(Path::new(&directory)) {
-                tracing::debug!(directory, %error, "disk probe failed");
-            }
+            let result = probe(Path::new(&directory));
+            let result = result.inspect_err(|error| tracing::debug!(directory, %error, "disk probe failed"));
+            match result.is_err_and(|error| error.kind() == io::ErrorKind::ReadOnlyFilesystem) {
+                true => probes.read_only().insert(directory.clone()),
+                false => probes.read_only().remove(&directory),
+            };
             probes.in_flight().remove(&directory);
         }))
     }
@@ -49,8 +60,17 @@ impl Probes {
         (waited >= STALL_THRESHOLD).then_some(waited)
     }
 
+    /// Whether the last probe of this directory found a read-only file system.
+    pub(super) fn is_read_only(&self, directory: &str) -> bool {
+        self.read_only().contains(directory)
+    }
+
+    fn read_only(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.read_only.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn in_flight(&self) -> MutexGuard<'_, BTreeMap<String, Duration>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.in_flight.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -91,6 +111,22 @@ mod tests {
         thaw.send(()).unwrap();
         blocked.unwrap().await.unwrap();
         assert_eq!(probes.stalled_for("/frozen", late), None);
+    }
+
+    #[tokio::test]
+    async fn disk_is_read_only_until_a_probe_succeeds() {
+        let probes = Arc::new(Probes::default());
+        let rejected = probes.start("/disk", Duration::ZERO, |_| {
+            Err(io::ErrorKind::ReadOnlyFilesystem.into())
+        });
+        rejected.unwrap().await.unwrap();
+        assert!(probes.is_read_only("/disk") && !probes.is_read_only("/other"));
+        probes
+            .start("/disk", Duration::ZERO, |_| Ok(()))
+            .unwrap()
+            .await
+            .unwrap();
+        assert!(!probes.is_read_only("/disk"));
     }
 
     #[test]
