@@ -36,6 +36,8 @@ pub enum LayoutRequest {
     /// Like `Gossip`, but announcements are sent only for ranges of partitions whose digests differ. The digests are
     /// omitted until the totals are known to differ.
     Ranges(Gossip, Vec<u64>),
+    /// Like `Evidence`, without the sizes of the partitions, which are nearly all of a healthy node's report.
+    BriefEvidence,
 }
 
 /// The reply to a [`LayoutRequest`].
@@ -58,7 +60,10 @@ pub enum LayoutResponse {
 pub fn elector_request(message: &Message) -> Option<Request<Layout>> {
     match decode(message.head.strip_prefix(&[GOSSIP])?).ok()? {
         LayoutRequest::Elect(_, _, request) => Some(request),
-        LayoutRequest::Gossip(_) | LayoutRequest::Evidence | LayoutRequest::Ranges(..) => None,
+        LayoutRequest::Gossip(_)
+        | LayoutRequest::Evidence
+        | LayoutRequest::Ranges(..)
+        | LayoutRequest::BriefEvidence => None,
     }
 }
 
@@ -271,14 +276,20 @@ impl LayoutServer<'_> {
             }
             LayoutRequest::Elect(version, after, vote) => self.serve_election(version, after, &vote).await?,
             // A node whose row store has failed has no replicas to report on.
-            LayoutRequest::Evidence if self.replica.cells().check().is_err() => LayoutResponse::Nothing,
-            LayoutRequest::Evidence => {
+            LayoutRequest::Evidence | LayoutRequest::BriefEvidence if self.replica.cells().check().is_err() => {
+                LayoutResponse::Nothing
+            }
+            LayoutRequest::Evidence | LayoutRequest::BriefEvidence => {
                 self.replica.digests().spot_check_blocks().await;
-                LayoutResponse::Evidence(ReplicaReport {
+                let mut report = ReplicaReport {
                     is_old_copy: self.replica.standing().is_some_and(PeerTrust::is_stale),
                     disk_away: self.replica.block_store().has_unavailable_disk(),
                     ..self.replica.repairs().evidence(&self.replica.env, &layouts.now())
-                })
+                };
+                if request == LayoutRequest::BriefEvidence {
+                    report.held.clear();
+                }
+                LayoutResponse::Evidence(report)
             }
         };
         layouts.durable().await?;

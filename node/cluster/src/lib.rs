@@ -72,7 +72,9 @@ pub use health::local::{read_stale, stale_system_table};
 pub use health::lost::{LostObject, LostObjects, lost_objects};
 pub use health::missing::{AffectedBucket, AffectedRange, LossReport, report_losses};
 pub use health::reason::Reason;
-pub use health::redundancy::{Missing, MissingCopies, Redundancy, UnderReplicated, assess_redundancy};
+pub use health::redundancy::{
+    Missing, MissingCopies, Redundancy, UnderReplicated, assess_redundancy, survey_redundancy,
+};
 pub use health::traffic::{NodeHistory, TrafficReply, traffic_of_peers};
 pub use health::workers::worker_reports;
 pub use inventory::contact::Absence;

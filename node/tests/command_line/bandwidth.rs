@@ -23,7 +23,7 @@ fn limit_replaces_the_configured_one_on_every_node_and_survives_restarts() {
     first.wait_until("traffic is counted", || {
         own_status()["links"][0]["sent_bytes"].as_u64() > Some(0)
     });
-    assert!(status(&["--config", &config]).contains("at most 1.0 Mbit/s"));
+    assert!(status(&["--brief", "--config", &config]).contains("at most 1.0 Mbit/s"));
 
     let schedule = ["--during", "00:00-24:00=2Mbit/s", "--utc-offset", "-05:00"];
     let output = servers.run_on(1, &[&["bandwidth", "set", "unlimited"][..], &schedule].concat());

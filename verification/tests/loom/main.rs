@@ -39,7 +39,7 @@ mod trace;
 // The included files import from the roots of their own crates, and from each other's crates. All of those paths lead here.
 extern crate self as trellis_cluster;
 extern crate self as trellis_storage;
-use cluster::{Coordinator, Redundancy, assess_redundancy, changes, wire};
+use cluster::{Coordinator, Redundancy, changes, survey_redundancy, wire};
 use link::{Lane, LinkError, Message, connection, frame, limits};
 use storage::{Batch, CORRUPT_VALUE, Change, Position, Rows, RowsError, SpaceClass};
 use storage::{data_dir, direct, dirty, fault, files, index, log, progress, rows};

@@ -170,6 +170,7 @@ pub(crate) async fn route(
     let bucket = |name| buckets::named(context, name);
     match (method.clone(), parts.as_slice()) {
         (Method::GET, ["v1", "status"]) => Ok(to_json(&context.status_report().await)),
+        (Method::GET, ["v1", "status", "brief"]) => Ok(to_json(&context.brief_status_report().await)),
         (Method::GET, ["v1", "bandwidth"]) => Ok(to_json(&bandwidth::show(context).await?)),
         (Method::POST, ["v1", "bandwidth"]) => Ok(to_json(&bandwidth::change(context, read(body)?).await?)),
         (Method::GET, ["v1", "traffic"]) => Ok(to_json(&traffic::show(context).await)),

@@ -63,6 +63,12 @@ impl AdminContext {
         StatusReport { status, uplink }
     }
 
+    /// The response of `/v1/status/brief`.
+    pub(crate) async fn brief_status_report(&self) -> StatusReport {
+        let (status, uplink) = join(self.recent_status(), self.uplink()).await;
+        StatusReport { status, uplink }
+    }
+
     /// The links of this node.
     pub(crate) async fn uplink(&self) -> Uplink {
         let (coordinator, bandwidth) = (self.coordinator(), &self.coordinator().replica.bandwidth);

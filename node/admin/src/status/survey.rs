@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use trellis_cluster::{Coordinator, Redundancy, assess_redundancy};
+use trellis_cluster::{Coordinator, Redundancy, survey_redundancy};
 use trellis_spec::layout::LayoutVersion;
 
 use crate::sync::{Mutex, MutexGuard, Notify, PoisonError};
@@ -81,7 +81,7 @@ impl Surveys {
         let task = async move {
             let clock = &surveyor.env.clock;
             let (started, started_ms) = (clock.monotonic(), clock.wall_us() / 1000);
-            let redundancy = assess_redundancy(&surveyor).await;
+            let redundancy = survey_redundancy(&surveyor).await;
             let survey = Survey {
                 started,
                 started_ms,

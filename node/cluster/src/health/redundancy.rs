@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 use serde::{Deserialize, Serialize};
+use trellis_link::SINCE_QUIET_PEERS;
 use trellis_spec::layout::{Layout, LayoutVersion, Partition};
 use trellis_spec::quorum::NodeId;
 
@@ -125,29 +126,42 @@ impl Redundancy {
 
 /// Queries every node of the newest layout for the state of its replicas, and combines the replies.
 pub async fn assess_redundancy(coordinator: &Coordinator) -> Redundancy {
+    assess(coordinator, false).await
+}
+
+/// Like [`assess_redundancy`], for frequent callers. The sizes of partitions are transferred only if data is missing.
+pub async fn survey_redundancy(coordinator: &Coordinator) -> Redundancy {
+    assess(coordinator, true).await
+}
+
+async fn query_replicas(coordinator: &Coordinator, node: NodeId, is_brief: bool) -> Option<ReplicaReport> {
+    let request = match is_brief && coordinator.calls.supports(node, SINCE_QUIET_PEERS) {
+        true => LayoutRequest::BriefEvidence,
+        false => LayoutRequest::Evidence,
+    };
+    let response = coordinator.calls.send_layout_request(node, &request);
+    let Ok(Some(LayoutResponse::Evidence(report))) = coordinator.env.timeout(QUERY_TIMEOUT, response).await else {
+        return None;
+    };
+    Some(report)
+}
+
+/// Adds the sizes of partitions to brief reports.
+async fn add_sizes(coordinator: &Coordinator, reports: &mut BTreeMap<NodeId, ReplicaReport>) {
+    let nodes: Vec<NodeId> = reports.keys().copied().collect();
+    let full = join_all(nodes.into_iter().map(|node| query_replicas(coordinator, node, false))).await;
+    for (report, full) in reports.values_mut().zip(full) {
+        report.held = full.map(|full| full.held).unwrap_or_default();
+    }
+}
+
+async fn assess(coordinator: &Coordinator, is_brief: bool) -> Redundancy {
     let known = coordinator.layouts().now();
     let misses = &coordinator.replica.repairs().misses;
     let members = known.peer.knowledge.newest().map(|newest| newest.members.clone());
     let queries = members.into_iter().flatten().map(|member| async move {
         let moment = misses.moment();
-        let request_evidence = || async {
-            let response = coordinator
-                .calls
-                .send_layout_request(member.id, &LayoutRequest::Evidence);
-            match coordinator.env.timeout(QUERY_TIMEOUT, response).await {
-                Ok(Some(LayoutResponse::Evidence(evidence))) => Some(evidence),
-                Ok(
-                    Some(
-                        LayoutResponse::Gossip(_)
-                        | LayoutResponse::Elector(_)
-                        | LayoutResponse::Nothing
-                        | LayoutResponse::Ranges(..),
-                    )
-                    | None,
-                )
-                | Err(_) => None,
-            }
-        };
+        let request_evidence = || query_replicas(coordinator, member.id, is_brief);
         let condition = coordinator.calls.inquire(member.id, &Inquiry::Condition);
         let (mut evidence, condition) =
             join(request_evidence(), coordinator.env.timeout(QUERY_TIMEOUT, condition)).await;
@@ -181,6 +195,13 @@ pub async fn assess_redundancy(coordinator: &Coordinator) -> Redundancy {
     let known = coordinator.layouts().now();
     let newest = known.peer.knowledge.newest();
     reports.missed = misses.now(|node, partition| newest.is_some_and(|newest| newest.holds(node, partition)));
+    let is_missing_data = |newest: &Layout| {
+        let mut partitions = newest.partitions();
+        partitions.any(|partition| below(&known, newest, partition, &reports).is_some())
+    };
+    if is_brief && newest.is_some_and(is_missing_data) {
+        add_sizes(coordinator, &mut reports.nodes).await;
+    }
     combine_reports(&known, reports)
 }
 

@@ -40,6 +40,10 @@ Exit codes:
   4  unavailable: the node cannot serve some or all requests
 With --json the exit code is 0 whenever the node responds, and `overall.state` contains the verdict.")]
 pub(super) struct Status {
+    /// Cause less traffic between nodes, for periodic checks. The result can be a few seconds old, and omits the sizes
+    /// of partitions, lost objects, older nodes and shard moves.
+    #[arg(long)]
+    brief: bool,
     #[command(flatten)]
     admin: AdminArgs,
 }
@@ -52,9 +56,10 @@ const EXIT_UNAVAILABLE: u8 = 4;
 impl Status {
     pub(super) fn run(self) -> CliResult {
         let admin = self.admin;
+        let route = if self.brief { "/v1/status/brief" } else { "/v1/status" };
         admin.with_node(async |mut node| {
             // A flattened `Status` cannot be deserialised, because it has maps with numeric keys.
-            let json: serde_json::Value = node.get("/v1/status").await?;
+            let json: serde_json::Value = node.get(route).await?;
             let report = StatusReport {
                 status: admin::Status::deserialize(&json)?,
                 uplink: Uplink::deserialize(&json)?,

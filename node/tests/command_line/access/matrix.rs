@@ -125,6 +125,7 @@ const ADMIN_ROUTES: &[Rule] = &[
         "GET /v1/tokens",
         "GET /v1/secrets",
         "GET /v1/status",
+        "GET /v1/status/brief",
         "GET /v1/traffic",
         "GET /v1/bandwidth",
         "GET /v1/workers",

@@ -42,7 +42,7 @@ impl Coordinator {
     }
 }
 
-pub(crate) fn assess_redundancy(coordinator: &Coordinator) -> std::future::Ready<Redundancy> {
+pub(crate) fn survey_redundancy(coordinator: &Coordinator) -> std::future::Ready<Redundancy> {
     coordinator.assessments.fetch_add(1, Ordering::SeqCst);
     std::future::ready(Redundancy {
         layout: coordinator.newest(),

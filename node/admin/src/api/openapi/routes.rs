@@ -177,6 +177,10 @@ fn cluster() -> Vec<Route> {
             "/v1/status",
             "Get the status of the node and the cluster (`trellis status --json`)",
         ),
+        get::<StatusReport>(
+            "/v1/status/brief",
+            "Get a recent status without the details that cause most traffic (`trellis status --brief --json`)",
+        ),
         get::<BandwidthReport>(
             "/v1/bandwidth",
             "Get the limits on background traffic, and the throughput of the links between nodes",

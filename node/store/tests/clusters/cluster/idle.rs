@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use trellis_cluster::{Collector, Limits, Replicas, Target};
+use trellis_cluster::{Collector, Limits, Replicas, Target, survey_redundancy};
 use trellis_link::SINCE_QUIET_PEERS;
 use trellis_spec::date::Trust;
 use trellis_spec::local::Mode;
@@ -66,6 +66,18 @@ fn idle_nodes_send_few_requests_and_keep_local_reads_fresh() {
             .coordinator
             .read_local(&name, Fetch::Head, (mode, mode), Replicas::Nearest);
         assert!(read.await.is_none());
+    });
+}
+
+#[test]
+fn survey_transfers_the_sizes_of_partitions_only_if_data_is_missing() {
+    Simulation::run(4, |simulation| async move {
+        let cluster = Cluster::idle(&simulation).await;
+        let survey = survey_redundancy(&cluster.nodes[0].coordinator).await;
+        assert!(survey.lacks.is_empty() && survey.nodes.values().all(|report| report.held.is_empty()));
+        cluster.nodes[2].process.crash();
+        let missing = survey_redundancy(&cluster.nodes[0].coordinator).await.missing();
+        assert!(missing.at_most.rows > 0 && missing.uncounted == 0, "{missing:?}");
     });
 }
 
