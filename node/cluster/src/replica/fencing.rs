@@ -92,6 +92,11 @@ pub enum ReplicaError {
 }
 
 impl ReplicaError {
+    /// Whether no active layout assigns the partition to this node.
+    pub(super) fn is_not_owner(&self) -> bool {
+        matches!(self, ReplicaError::StaleView(Refusal::NotOwner(_)))
+    }
+
     /// Whether the cause is a full disk.
     pub fn is_full(&self) -> bool {
         match self {

@@ -327,6 +327,11 @@ impl Replica {
                     let found = Box::pin(self.block_store.fetch(name)).await;
                     return self.block_reply(admitted.partition(), name, found);
                 }
+                // A former owner keeps its blocks until the new ones are synced, and their hashes make it a safe source.
+                Err(rejection) if rejection.is_not_owner() => match Box::pin(self.block_store.fetch(name)).await {
+                    Ok(Some(data)) => return (CallReply::Block, data),
+                    Ok(None) | Err(_) => Err(rejection),
+                },
                 Err(rejection) => Err(rejection),
             },
             Call::FetchWithin { block, from, to } => match self.enter(at) {

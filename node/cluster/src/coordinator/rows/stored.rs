@@ -132,8 +132,21 @@ impl Coordinator {
                 return None;
             }
         }
+        self.fetch_unfenced(place, node, stored, timeout).await
+    }
+
+    /// Like [`Self::fetch_stored`], with a request that ignores fences, and that a former owner serves too.
+    pub(crate) async fn fetch_unfenced(
+        &self,
+        place: &Place,
+        node: NodeId,
+        stored: &RowKey,
+        timeout: Duration,
+    ) -> Option<Accepted<Row>> {
         let fetch = Call::Move(shard::Request::Fetch(vec![stored.clone()]));
-        let (CallReply::Move(shard::Response::Rows(mut rows)), _) = send(fetch).await? else {
+        let called = self.call_member(place, node, Lane::Bulk, fetch);
+        let reply = self.calls.transfer(node, Lane::Bulk, timeout, called).await?;
+        let (CallReply::Move(shard::Response::Rows(mut rows)), _) = reply else {
             return None;
         };
         rows.pop()?

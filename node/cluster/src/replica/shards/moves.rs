@@ -2,7 +2,7 @@
 
 use tokio::task::yield_now;
 use trellis_env::seeded::NodeRules;
-use trellis_spec::layout::Pulled;
+use trellis_spec::layout::{LayoutVersion, Partition, Pulled};
 use trellis_spec::peer::CallReply;
 use trellis_spec::register::{Accepted, Fetch};
 use trellis_spec::row::{Row, RowKey};
@@ -27,7 +27,14 @@ impl ShardReplica<'_> {
         at: RequestContext,
         request: Request,
     ) -> Result<CallReply, ReplicaError> {
-        let epoch = PartitionEpoch::of(&self.replica.enter(at)?);
+        let epoch = match self.replica.enter(at) {
+            Ok(admitted) => PartitionEpoch::of(&admitted),
+            // A former owner can supply bodies, because the caller accepts only the value that a majority has reported.
+            Err(rejection) if rejection.is_not_owner() && matches!(request, Request::Fetch(_)) => {
+                self.former_epoch(at.partition)?.ok_or(rejection)?
+            }
+            Err(rejection) => return Err(rejection),
+        };
         let response = match (request, at.fence) {
             (Request::Floor, Some((shard, _))) => {
                 self.check_fence(at, epoch, shard)?;
@@ -63,6 +70,13 @@ impl ShardReplica<'_> {
             }
         };
         Ok(CallReply::Move(response))
+    }
+
+    /// The epoch in which this node still has rows of a partition that it has left.
+    fn former_epoch(&self, partition: Partition) -> Result<Option<PartitionEpoch>, ReplicaError> {
+        let entered = LayoutVersion::default();
+        let next = self.replica.cells.next_epoch(PartitionEpoch { partition, entered })?;
+        Ok(next.filter(|epoch| epoch.partition == partition))
     }
 
     fn accepts_copies(&self, epoch: PartitionEpoch) -> bool {

@@ -175,7 +175,8 @@ impl<S: Scope> PartitionSync<'_, S> {
         others.retain(|node| !unreachable.contains(node));
         let (coordinator, has_holders, mut failing) = (self.coordinator, !holders.is_empty(), Vec::new());
         let is_likely = |node| holders.contains(&node) || !reporters.contains(&node);
-        let sources = coordinator.rank_sources([holders.as_slice(), &others].concat(), is_likely);
+        let former = self.former_owners();
+        let sources = coordinator.rank_sources([holders.as_slice(), &others, &former].concat(), is_likely);
         let expected_bytes = coordinator.scheduler.expected_block_bytes();
         let mut fetch = coordinator
             .fetch_in_background(sources, expected_bytes, |node| {
@@ -184,7 +185,7 @@ impl<S: Scope> PartitionSync<'_, S> {
             .await;
         while let Some((holder, (reply, data))) = fetch.next_reply().await {
             if reply != CallReply::Block {
-                failing.extend((reply != CallReply::NoBlock).then_some(holder));
+                failing.extend((reply != CallReply::NoBlock && !former.contains(&holder)).then_some(holder));
                 continue;
             }
             let bytes = data.len();
@@ -207,7 +208,7 @@ impl<S: Scope> PartitionSync<'_, S> {
                 Err(error) => tracing::warn!(%error, ?holder, "cannot store a block fetched from a peer"),
             }
         }
-        unreachable.extend(fetch.silent_sources());
+        unreachable.extend(fetch.silent_sources().into_iter().filter(|node| !former.contains(node)));
         drop(fetch);
         // The holders may have deleted the data since they reported their references.
         if is_dead(self.coordinator, &reference).await {

@@ -146,9 +146,11 @@ impl<S: Scope> PartitionSync<'_, S> {
     async fn request_items(&self, node: NodeId, call: ItemCall) -> Option<ItemReply> {
         let calls = &self.coordinator.calls;
         let called = calls.call_items(node, &self.place, &call, None);
-        calls
-            .transfer(node, Lane::Bulk, self.step_timeout(), called)
-            .await?
-            .reply
+        tokio::select! {
+            biased;
+            received = calls.transfer(node, Lane::Bulk, self.step_timeout(), called) => received?.reply,
+            // The page could not be imported, so it is not worth transferring.
+            () = self.until_view_changes() => None,
+        }
     }
 }

@@ -22,7 +22,8 @@ mod scope;
 mod sharded;
 mod unavailable;
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -33,7 +34,7 @@ use trellis_spec::digest::leaves::LeafSet;
 use trellis_spec::layout::{
     Announcement, DigestComparison, GatedRow, Health, LayoutVersion, Partition, Refusal, Sources,
 };
-use trellis_spec::quorum::{Verdict, Vote};
+use trellis_spec::quorum::{NodeId, Verdict, Vote};
 use trellis_spec::row::BucketId;
 
 use crate::blocks::block_store::BlockStoreError;
@@ -46,9 +47,13 @@ use crate::inventory::lost::LostBlocks;
 use crate::inventory::moves::CopyCounter;
 use crate::inventory::workers::{Worker, Workers};
 use crate::layouts::{LayoutSnapshot, LayoutsError};
+use crate::peers::logs::locked;
 use crate::replica::fencing::ReplicaError;
 use rate_limiter::RateLimiter;
 use scope::{Everything, Purpose, RemainingLeaves, Scope, SuspectLeaves};
+
+/// The first link version whose nodes serve blocks and inline bodies of partitions that they have left.
+const SINCE_FORMER_OWNERS: u16 = 16;
 
 /// The reason why a sync did not finish. It will be retried.
 #[derive(Debug, thiserror::Error)]
@@ -113,6 +118,8 @@ pub struct Migrator {
     coordinator: Arc<Coordinator>,
     gatekeeper: Arc<dyn Gatekeeper>,
     rate_limiter: Arc<RateLimiter>,
+    /// Keeps a sync and a repair of one partition apart, because both would fetch the same data.
+    partition_locks: Arc<Mutex<BTreeMap<Partition, Arc<tokio::sync::Mutex<()>>>>>,
     counter: Arc<CopyCounter>,
     worker: Worker,
 }
@@ -136,6 +143,7 @@ impl Migrator {
             coordinator,
             gatekeeper,
             rate_limiter: Arc::default(),
+            partition_locks: Arc::default(),
             counter: Arc::default(),
             worker: Worker::Migration,
         }
@@ -147,6 +155,7 @@ impl Migrator {
             coordinator: self.coordinator.clone(),
             gatekeeper: self.gatekeeper.clone(),
             rate_limiter: self.rate_limiter.clone(),
+            partition_locks: self.partition_locks.clone(),
             counter,
             worker,
         }
@@ -154,6 +163,7 @@ impl Migrator {
 
     /// Syncs these leaves of a partition from its own replicas.
     pub async fn repair(&self, partition: Partition, leaves: LeafSet) -> Result<(), Interrupted> {
+        let _lock = self.lock(partition).await;
         let sync = self.syncing(partition, SuspectLeaves(leaves))?;
         sync.measure().await;
         sync.run().await
@@ -162,6 +172,7 @@ impl Migrator {
     /// Imports the K2V items that this node is missing from the other replicas of a partition.
     #[boxed]
     pub(crate) async fn repair_items(&self, partition: Partition) -> Result<(), Interrupted> {
+        let _lock = self.lock(partition).await;
         self.syncing(partition, SuspectLeaves(LeafSet::default()))?
             .repair_items()
             .await
@@ -264,6 +275,7 @@ impl Migrator {
     /// Copies all data of a partition that was acknowledged under older layouts. After a view change it restarts
     /// immediately, because the next run may be hours away.
     async fn take_over(&self, partition: Partition) -> Result<Announcement, Interrupted> {
+        let _lock = self.lock(partition).await;
         loop {
             let taken = self.try_to_take_over(partition).await;
             let is_due = || is_due(&self.coordinator.layouts().now(), partition);
@@ -291,6 +303,11 @@ impl Migrator {
             Some(synced) => Ok(synced.announcement()),
             None => sync.of(RemainingLeaves(*compared.left())).run().await,
         }
+    }
+
+    async fn lock(&self, partition: Partition) -> tokio::sync::OwnedMutexGuard<()> {
+        let lock = locked(&self.partition_locks).entry(partition).or_default().clone();
+        lock.lock_owned().await
     }
 
     /// Prepares a sync under the current view.
@@ -374,6 +391,35 @@ impl<'a, S: Scope> PartitionSync<'a, S> {
             Some(_) => Err(Interrupted::ViewRose),
             None => Ok(()),
         }
+    }
+
+    /// Completes when this node's view has changed since the sync started.
+    async fn until_view_changes(&self) {
+        let mut changes = self.coordinator.layouts().changes();
+        while self.check_view().is_ok() {
+            changes.changed().await;
+        }
+    }
+
+    /// The connected nodes that owned the partition in the last retired layout, and are no longer sources. A layout
+    /// retires as soon as a majority is synced, but its owners keep their data until this node is synced too. They
+    /// are optional sources of blocks and inline bodies.
+    fn former_owners(&self) -> Vec<NodeId> {
+        let (coordinator, pulled) = (self.coordinator, self.sources.pulled());
+        let known = coordinator.layouts().now();
+        if !is_due(&known, self.place.partition) {
+            return Vec::new();
+        }
+        let mut layouts = known.peer.knowledge.newest_first();
+        let retired = layouts.find(|layout| layout.version < self.place.view.lo);
+        let mut owners = retired.map_or_else(Vec::new, |layout| layout.replicas(self.place.partition));
+        owners.retain(|node| {
+            *node != coordinator.me()
+                && !pulled.contains(node)
+                && coordinator.round_trip_to(*node).is_some()
+                && coordinator.calls.supports(*node, SINCE_FORMER_OWNERS)
+        });
+        owners
     }
 
     /// Counts the local data of the partition, from which the status estimates how much is missing.

@@ -285,6 +285,7 @@ impl<S: Scope> PartitionSync<'_, S> {
         let coordinator = self.coordinator;
         let mut others = self.sources.pulled();
         others.retain(|node| *node != coordinator.me());
+        others.extend(self.former_owners());
         let sources = coordinator.rank_sources(others, |_| true);
         let bytes = held.content.live().map_or(0, Row::inline_bytes);
         let mut fetch = coordinator
@@ -303,8 +304,11 @@ impl<S: Scope> PartitionSync<'_, S> {
     }
 
     async fn request_body(&self, node: NodeId, key: &RowKey) -> SizedReply<Option<Accepted<Row>>> {
-        let found = (self.coordinator).fetch_stored(&self.place, node, key, self.step_timeout());
-        let found = found.await;
+        let (coordinator, place, timeout) = (self.coordinator, &self.place, self.step_timeout());
+        let found = match self.sources.pulled().contains(&node) {
+            true => coordinator.fetch_stored(place, node, key, timeout).await,
+            false => coordinator.fetch_unfenced(place, node, key, timeout).await,
+        };
         let row = found.as_ref().and_then(|found| found.content.live());
         let bytes = row.map_or(0, Row::inline_bytes);
         (found, bytes)

@@ -129,7 +129,11 @@ fn sync_that_waits_for_a_dead_node_finishes_when_it_is_declared_lost() {
         cluster.put(0, "small", &Bytes::from_static(b"small")).await.unwrap();
         simulation.sleep(Duration::from_secs(1)).await;
         // The first node keeps its replicas, because the fourth never syncs. It is not a source when the others lose
-        // theirs.
+        // theirs, because its release does not serve partitions that it has left.
+        cluster
+            .world
+            .network
+            .set_version(PeerId(cluster.nodes[0].member.key), 15);
         cluster.nodes[3].process.crash();
         cluster.change(0, &[2, 3, 4]).await;
         cluster.until_moved(&simulation, 0).await;
