@@ -1,6 +1,7 @@
 //! The computations of Signature Version 4: canonical requests, signing keys and chunk signatures.
 
 use std::cell::RefCell;
+use std::sync::Arc;
 
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use hyper::http::request::Parts;
@@ -20,9 +21,9 @@ pub(crate) struct Scope {
     pub(crate) service: String,
 }
 
-/// The key of one day, region and service.
+/// The key of one day, region and service, as a keyed HMAC. Keying costs two blocks of SHA-256, so it is done once.
 #[derive(Clone)]
-pub(crate) struct SigningKey([u8; 32]);
+pub(crate) struct SigningKey(Arc<Hmac<Sha256>>);
 
 /// Verifies the chunks of a body. Each signature covers the previous one.
 #[derive(Clone)]
@@ -57,7 +58,7 @@ impl SigningKey {
         let date = hmac(format!("AWS4{}", secret.0).as_bytes(), scope.date.as_bytes());
         let region = hmac(&date, scope.region.as_bytes());
         let service = hmac(&region, scope.service.as_bytes());
-        SigningKey(hmac(&service, b"aws4_request"))
+        SigningKey(Arc::new(keyed(&hmac(&service, b"aws4_request"))))
     }
 
     /// Whether `signature` is valid for `text`. The comparison takes constant time.
@@ -65,8 +66,7 @@ impl SigningKey {
         let Some(signature) = unhex::<32>(signature) else {
             return false;
         };
-        let mac = Hmac::<Sha256>::new_from_slice(&self.0).map(|mac| mac.chain_update(text));
-        mac.is_ok_and(|mac| mac.verify_slice(&signature).is_ok())
+        Hmac::clone(&self.0).chain_update(text).verify_slice(&signature).is_ok()
     }
 }
 
@@ -226,9 +226,12 @@ fn is_same(one: &Secret, other: &Secret) -> bool {
     one.0.len() == other.0.len() && pairs.fold(0, |differs, (one, other)| differs | (one ^ other)) == 0
 }
 
+fn keyed(key: &[u8]) -> Hmac<Sha256> {
+    Hmac::new_from_slice(key).expect("HMAC accepts keys of any length")
+}
+
 fn hmac(key: &[u8], text: &[u8]) -> [u8; 32] {
-    let mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of any length");
-    mac.chain_update(text).finalize().into_bytes().into()
+    keyed(key).chain_update(text).finalize().into_bytes().into()
 }
 
 #[cfg(test)]
@@ -244,6 +247,12 @@ mod tests {
             date: text("20130524"),
             region: text("us-east-1"),
             service: text("s3"),
+        }
+    }
+
+    impl SigningKey {
+        fn sign(&self, text: &[u8]) -> [u8; 32] {
+            Hmac::clone(&self.0).chain_update(text).finalize().into_bytes().into()
         }
     }
 
@@ -317,8 +326,8 @@ mod tests {
             let [date, region, service] = [date, "here", "s3"].map(str::to_owned);
             let scope = Scope { date, region, service };
             assert_eq!(
-                SigningKey::derive(&secret, &scope).0,
-                SigningKey::compute(&secret, &scope).0
+                SigningKey::derive(&secret, &scope).sign(b"text"),
+                SigningKey::compute(&secret, &scope).sign(b"text")
             );
         }
     }

@@ -15,10 +15,8 @@ const CHECKSUM_PREFIX: &str = "x-amz-checksum-";
 /// The value of a header as text; `None` if it is absent or empty.
 pub(crate) fn text<'h>(headers: &'h HeaderMap, name: &str) -> Result<Option<&'h str>, S3Error> {
     // A PUT looks up about forty headers and has about ten. A linear scan is faster than parsing and hashing each name.
-    let Some((_, value)) = headers
-        .iter()
-        .find(|(found, _)| found.as_str().eq_ignore_ascii_case(name))
-    else {
+    let found = headers.keys().find(|found| found.as_str().eq_ignore_ascii_case(name));
+    let Some(value) = found.and_then(|found| headers.get(found)) else {
         return Ok(None);
     };
     let text = std::str::from_utf8(value.as_bytes())

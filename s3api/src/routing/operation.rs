@@ -139,10 +139,14 @@ impl Operation {
             Target::Bucket(_) => Scope::Bucket,
             Target::Object(..) => Scope::Object,
         };
-        let selected = |selector: &str| match (selector.strip_prefix('@'), selector.split_once('=')) {
-            (Some(header), _) => headers.contains_key(header),
-            (None, Some((name, value))) => query.get(name) == Some(value),
-            (None, None) => query.has(selector),
+        let has_query = query.iter().next().is_some();
+        let selected = |selector: &str| match selector.strip_prefix('@') {
+            Some(header) => headers.contains_key(header),
+            None if !has_query => false,
+            None => match selector.split_once('=') {
+                Some((name, value)) => query.get(name) == Some(value),
+                None => query.has(selector),
+            },
         };
         TABLE
             .iter()
