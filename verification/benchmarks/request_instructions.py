@@ -1,0 +1,121 @@
+#!/usr/bin/env python3
+"""Counts the instructions that a server executes for one S3 request of 1 KiB, on one node and on three.
+
+Unlike CPU time, the count repeats to within about 1% on a busy machine, so it shows small regressions. It excludes the
+kernel. Use optimised binaries that were built in the same way. Requires valgrind.
+"""
+
+import argparse
+import contextlib
+import hashlib
+import hmac
+import http.client
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+REGION = "us-east-1"
+BODY = bytes(range(256)) * 4
+WARM_UP_REQUESTS = 50
+OPERATIONS = ("PUT", "GET", "HEAD", "DELETE")
+
+
+class Client:
+    """Sends signed requests over one connection."""
+
+    def __init__(self, port: int, credentials: Path) -> None:
+        variables = dict(line.split("=", 1) for line in credentials.read_text().splitlines() if "=" in line)
+        self.key, self.secret = variables["AWS_ACCESS_KEY_ID"], variables["AWS_SECRET_ACCESS_KEY"]
+        self.host = f"127.0.0.1:{port}"
+        self.connection = http.client.HTTPConnection(self.host, timeout=60)
+
+    def signed_headers(self, method: str, path: str) -> dict[str, str]:
+        now = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
+        headers = {"host": self.host, "x-amz-content-sha256": "UNSIGNED-PAYLOAD", "x-amz-date": now}
+        names, scope = ";".join(headers), f"{now[:8]}/{REGION}/s3/aws4_request"
+        lines = [f"{name}:{value}" for name, value in headers.items()]
+        canonical = "\n".join([method, path, "", *lines, "", names, "UNSIGNED-PAYLOAD"])
+        text = "\n".join(["AWS4-HMAC-SHA256", now, scope, hashlib.sha256(canonical.encode()).hexdigest()])
+        digest = f"AWS4{self.secret}".encode()
+        for part in [*scope.split("/"), text]:
+            digest = hmac.digest(digest, part.encode(), "sha256")
+        fields = f"Credential={self.key}/{scope}, SignedHeaders={names}, Signature={digest.hex()}"
+        return {**headers, "authorization": f"AWS4-HMAC-SHA256 {fields}"}
+
+    def send(self, method: str, path: str, body: bytes | None = None) -> None:
+        self.connection.request(method, path, body, self.signed_headers(method, path))
+        response = self.connection.getresponse()
+        content = response.read()
+        if response.status >= 300:
+            sys.exit(f"{method} {path} returned {response.status}: {content.decode(errors='replace')}")
+
+    def repeat(self, method: str, prefix: str, count: int) -> None:
+        for number in range(count):
+            self.send(method, f"/cost/{prefix}-{number}", BODY if method == "PUT" else None)
+
+
+@contextlib.contextmanager
+def cluster(binary: str, nodes: int, port: int, directory: Path) -> Iterator[tuple[int, Client]]:
+    """Runs `trellis dev` under callgrind, and yields its process ID and a client."""
+    valgrind = ["valgrind", "--quiet", "--tool=callgrind", f"--callgrind-out-file={directory}/profile"]
+    ports = ["--s3", f"127.0.0.1:{port}", "--admin", f"127.0.0.1:{port + 10}"]
+    command = [*valgrind, binary, "dev", "--nodes", str(nodes), "--data", f"{directory}/data", *ports]
+    with (directory / "log").open("w") as log:
+        server = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log, text=True)
+    try:
+        if not any("ready" in line for line in server.stdout or []):
+            sys.exit(f"{binary} did not start:\n{(directory / 'log').read_text()}")
+        yield server.pid, Client(port, directory / "data" / "credentials.env")
+    finally:
+        server.kill()
+        server.wait()
+
+
+def control(pid: int, action: str) -> None:
+    subprocess.run(["callgrind_control", action, str(pid)], check=True, capture_output=True)
+
+
+def measure(binary: str, nodes: int, options: argparse.Namespace) -> dict[str, float]:
+    """The instructions per request of each operation."""
+    counts = {}
+    with tempfile.TemporaryDirectory() as name, cluster(binary, nodes, options.port, Path(name)) as (pid, client):
+        client.send("PUT", "/cost")
+        for number, method in enumerate(OPERATIONS, 1):
+            client.repeat(method, "warm", WARM_UP_REQUESTS)
+            control(pid, "--zero")
+            client.repeat(method, "key", options.requests)
+            control(pid, "--dump")
+            profile = Path(name) / f"profile.{number}"
+            counts[method] = int(re.findall(r"^totals: (\d+)", profile.read_text(), re.MULTILINE)[0]) / options.requests
+            if options.profiles:
+                shutil.copy(profile, options.profiles / f"{Path(binary).name}-{nodes}-{method}")
+    return counts
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("binaries", nargs="+", metavar="BINARY", help="later binaries are compared with the first")
+    parser.add_argument("--nodes", type=int, action="append", help="a cluster size (default: 1 and 3)")
+    parser.add_argument("--requests", type=int, default=500, help="requests per operation (default: %(default)s)")
+    parser.add_argument("--port", type=int, default=27300, help="the first of 20 ports (default: %(default)s)")
+    parser.add_argument("--profiles", type=Path, help="an existing directory for the input of callgrind_annotate")
+    options = parser.parse_args()
+    if not shutil.which("valgrind"):
+        sys.exit("valgrind is not installed; install it with your package manager")
+    print(f"{'instructions per request':<40}" + "".join(f"{method:>18}" for method in OPERATIONS))
+    for nodes in options.nodes or [1, 3]:
+        first: dict[str, float] = {}
+        for binary in options.binaries:
+            counts = measure(binary, nodes, options)
+            first = first or counts
+            cells = (f"{counts[method]:,.0f} ({counts[method] / first[method]:.2f})" for method in OPERATIONS)
+            print(f"{f'{Path(binary).name}, {nodes} node(s)':<40}" + "".join(f"{cell:>18}" for cell in cells), flush=True)
+
+
+if __name__ == "__main__":
+    main()
