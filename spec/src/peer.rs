@@ -151,7 +151,7 @@ pub enum Call {
     },
     /// A request about [K2V items](crate::causal), which is the body of this message.
     Items,
-    /// A request to a [shard](crate::shard). The body of this message is another call, which is served under this header.
+    /// A request to a [shard]. The body of this message is another call, which is served under this header.
     Shard(Box<shard::Header>),
     /// A request that plans or drives the move of a range between shards.
     Move(shard::Request),

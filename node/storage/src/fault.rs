@@ -25,7 +25,7 @@ pub enum StorageFault {
 
 impl StorageFault {
     /// The fault, if the error shows that the kernel rejected an operation without attempting it. The operation can
-    /// then be repeated. This never applies to the error of a sync: see [`sync_failed`].
+    /// then be repeated. This never applies to the error of a sync: see `sync_failed`.
     pub fn temporary(error: &io::Error) -> Option<Self> {
         match Errno::from_io_error(error) {
             Some(Errno::MFILE | Errno::NFILE) => Some(Self::NoDescriptors),

@@ -9,7 +9,7 @@
 //! 2. In the *recovery phase*, all faults have ended. Every operation must succeed again, and every key must have the
 //!    same value through every node, even while any one node is down.
 //!
-//! The checkers in [`history`](crate::history) validate the responses from both phases.
+//! The checkers in [`crate::history`] validate the responses from both phases.
 //!
 //! The [`FaultProfile`] selects the workload and the faults. For example, a *storm* is a short run with rapid layout
 //! changes over delayed links, in which the disks are continuously compared with the acknowledged operations.

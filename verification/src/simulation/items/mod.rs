@@ -18,7 +18,7 @@ use super::{Ending, Run, Setup, World};
 use crate::k2v::{self, Log, Plan, nanos};
 use backend::SimulatedBackend;
 
-/// The name under which a [`Counters`](super::Tally) counts the operations of the K2V workload.
+/// The name under which [`Counters`](super::Counters) counts the operations of the K2V workload.
 pub const ITEM_OPERATIONS: &str = "operations on K2V items";
 /// Longer than all tombstone ages and clock errors.
 const CLOCK_STEP: Duration = Duration::from_secs(2 * 24 * 60 * 60);

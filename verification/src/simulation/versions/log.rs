@@ -15,7 +15,7 @@ use crate::simulation::clients::session::ObjectPath;
 use crate::simulation::faults::inject;
 use crate::simulation::records::reporter::Reporter;
 
-/// The name under which a [`Counters`](crate::simulation::Tally) counts the operations of the versioned workload.
+/// The name under which [`Counters`](crate::simulation::Counters) counts the operations of the versioned workload.
 pub const OPERATIONS: &str = "operations on versioned keys";
 /// The number of operations that a report shows.
 const SHOWN_MAX: usize = 40;
