@@ -26,8 +26,12 @@ use crate::replica::relay::StoreFrom;
 use crate::replica::{Payload, ReplyWithBody};
 use crate::wire::decode;
 
-/// A source that transfers nothing for this long, or for four round trips, is bypassed.
+/// A source is bypassed if it transfers nothing for this long, plus the time that its link takes for [`BUFFERED_BYTES`].
 const SOURCE_PATIENCE: Duration = Duration::from_millis(1_500);
+/// The bytes in socket buffers and router queues, whose delivery does not show as progress.
+const BUFFERED_BYTES: u64 = 384 << 10;
+/// The interval at which the connection to a source is checked.
+const CONNECTION_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// A replica times out its own fetch, and this node cannot see the progress. It gives up on the replica only after this
 /// many block timeouts without any reply to a relay.
 const RELAY_TIMEOUTS: u32 = 6;
@@ -89,13 +93,27 @@ impl Delivery {
             && let Some(chain) = self.loads.choose(&self.calls, &replicas)
         {
             replicas.retain(|node| !chain.targets.contains(node));
-            let source = chain.source;
-            let patience = SOURCE_PATIENCE.max(4 * self.calls.round_trip_to(source).unwrap_or_default());
-            let progress = move |calls: &Calls| calls.progress(source, Lane::Bulk).total_bytes();
-            let stalled = self.calls.stalled(patience.min(self.block_timeout / 2), progress);
+            let stalled = self.watch_source(chain.source);
             self.waiting = Some(WaitingChain { chain, stalled });
         }
         replicas.into_iter().for_each(|node| self.send_directly(node));
+    }
+
+    /// Completes when the source stalls or is disconnected.
+    fn watch_source(&self, source: NodeId) -> Boxed<'static, ()> {
+        let calls = self.calls.clone();
+        let buffered_ms = calls
+            .slow_rate(source)
+            .map_or(0, |rate| BUFFERED_BYTES * 1000 / rate.max(1));
+        let patience = (SOURCE_PATIENCE + Duration::from_millis(buffered_ms)).min(self.block_timeout);
+        let mut stalled = calls.stalled(patience, move |calls| calls.progress(source, Lane::Bulk).total_bytes());
+        Box::pin(async move {
+            while calls.round_trip_to(source).is_some() {
+                if calls.env.timeout(CONNECTION_CHECK_INTERVAL, &mut stalled).await.is_ok() {
+                    return;
+                }
+            }
+        })
     }
 
     pub(super) fn is_finished(&self) -> bool {
