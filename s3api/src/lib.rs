@@ -5,10 +5,10 @@
 //! The [`ObjectStore`] trait divides the crate into two parts.
 //!
 //! * The *store side* has no HTTP. [`store::ObjectStore`] specifies the operations and guarantees of a store.
-//! [`bucket`], [`object`], [`checksum`], [`store::multipart`] and [`body`] implement the rules of S3 that all stores
-//! share, as pure functions.
+//!   [`bucket`], [`object`], [`checksum`], [`store::multipart`] and [`body`] implement the rules of S3 that all stores
+//!   share, as pure functions.
 //! * The *wire side* translates HTTP requests into calls of that trait. It does not depend on clustering, and no other
-//! code depends on the library that parses the wire format.
+//!   code depends on the library that parses the wire format.
 //!
 //! A module imports only those listed before it: `checksum`, `error`, `object`, `bucket`, `encryption`, `body`, `http`,
 //! `tags`, `query`, `access`, `routing`, `auth`, `settings`, `store`, `s3`, `front`.

@@ -280,7 +280,7 @@ impl<A, T> OnRow<A, T> {
         }
     }
 
-    fn to_move<O>(&mut self, step: Step<RowValue, O>) -> Move
+    fn next_move<O>(&mut self, step: Step<RowValue, O>) -> Move
     where
         T: OutcomeMapper<O>,
     {
@@ -327,19 +327,19 @@ where
 {
     fn start(&mut self, stamp: Stamp) -> Move {
         let step = self.attempt.start(stamp);
-        self.to_move(step)
+        self.next_move(step)
     }
 
     fn stamped(&mut self, stamp: Stamp) -> Move {
         let step = self.attempt.again(stamp);
-        self.to_move(step)
+        self.next_move(step)
     }
 
     fn on_answer(&mut self, round: u32, from: NodeId, answer: CallReply) -> Move {
         match answer {
             CallReply::Row(reply) => {
                 let step = self.attempt.on_reply(round, from, reply);
-                self.to_move(step)
+                self.next_move(step)
             }
             CallReply::Scanned(_) | CallReply::Pulled(_) | CallReply::Refused(_) => Move::Wait,
         }
@@ -347,12 +347,12 @@ where
 
     fn on_view(&mut self, change: &ViewChange) -> Move {
         let step = self.attempt.on_view(change.sets.clone());
-        uncontested(self.to_move(step))
+        uncontested(self.next_move(step))
     }
 
     fn on_patience(&mut self) -> Move {
         let step = self.attempt.on_patience();
-        self.to_move(step)
+        self.next_move(step)
     }
 
     fn on_deadline(&self) -> Completion {

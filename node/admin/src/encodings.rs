@@ -88,7 +88,7 @@ fn layout(choices: &mut Choices) -> LayoutStatus {
     }
 }
 
-pub fn status(choices: &mut Choices) -> Status {
+pub(crate) fn status(choices: &mut Choices) -> Status {
     Status {
         version: choices.any(),
         id: choices.any(),

@@ -238,6 +238,11 @@ impl Batch {
         self.bytes
     }
 
+    /// Whether everything has been written.
+    pub fn is_empty(&self) -> bool {
+        self.bytes == 0
+    }
+
     fn push_message(&mut self, kind: u8, number: u64, message: Message) {
         self.has_messages = true;
         self.push_header(kind, number, message.head.len(), message.body.len());

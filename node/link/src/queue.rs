@@ -148,7 +148,7 @@ impl Queue {
         }
         waiting.take_long(&mut batch, share);
         // The queue can be empty although it is open, because a frame was withdrawn after it had woken the writer.
-        (batch.len() > 0 || matches!(waiting.phase, Phase::Open)).then(|| batch.seal())
+        (!batch.is_empty() || matches!(waiting.phase, Phase::Open)).then(|| batch.seal())
     }
 
     /// Makes the writer stop once the queue is empty.

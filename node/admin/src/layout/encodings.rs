@@ -100,7 +100,7 @@ fn staged_report(choices: &mut Choices) -> StagedReport {
     }
 }
 
-pub fn layout(choices: &mut Choices) -> LayoutReport {
+pub(crate) fn layout(choices: &mut Choices) -> LayoutReport {
     let role = |choices: &mut Choices| RoleReport {
         id: choices.any(),
         zone: choices.any(),

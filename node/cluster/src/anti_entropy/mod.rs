@@ -123,7 +123,7 @@ impl Repairer {
         let before = repairs.repaired.now();
         repairs.retain(&assigned);
         let (workers, env) = (&repairs.workers, &self.coordinator.env);
-        if repairs.due.len() == 0 {
+        if repairs.due.is_empty() {
             return;
         }
         workers.begin(env, Worker::Comparison, repairs.due.len() as u64);

@@ -9,6 +9,12 @@ pub struct KeyLocks {
     stripes: Vec<Mutex<()>>,
 }
 
+impl Default for KeyLocks {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl KeyLocks {
     pub fn new() -> Self {
         const STRIPES: usize = 1024;

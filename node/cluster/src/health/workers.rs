@@ -8,7 +8,7 @@ pub fn worker_reports(coordinator: &Coordinator) -> Vec<WorkerReport> {
     let repairs = coordinator.replica.repairs();
     let mut reports = repairs.workers.report(&coordinator.env);
     // Anti-entropy repair counts as working between two rounds if partitions are already due.
-    let is_due = repairs.due.len() > 0;
+    let is_due = !repairs.due.is_empty();
     let is_starting =
         |report: &&mut WorkerReport| is_due && report.worker == Worker::Comparison && report.state == WorkerState::Idle;
     reports

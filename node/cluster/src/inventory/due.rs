@@ -106,6 +106,11 @@ impl Due {
         self.table().waiting.len()
     }
 
+    /// Whether no partition is waiting.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
     fn table(&self) -> MutexGuard<'_, Table> {
         // Each update affects one entry, so a panic leaves the table consistent.
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
