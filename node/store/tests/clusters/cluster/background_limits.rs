@@ -150,16 +150,13 @@ fn rows_are_repaired_while_blocks_wait_for_the_limit() {
 
         cluster.world.network.cut(cluster.link_id(0), cluster.link_id(2));
         cluster.put(0, "missed", &distinct_body(2, 100)).await.unwrap();
-        let repaired = || cluster.nodes[2].coordinator.replica.repairs().repaired.now();
-        let before = repaired();
+        assert_eq!(cluster.objects(2).len(), 1);
         simulation.sleep(5 * SECOND).await;
         cluster.world.network.heal();
         simulation.sleep(30 * SECOND).await;
-        assert!(
-            repaired().rows > before.rows && repaired().blocks < 32,
-            "{:?}",
-            repaired()
-        );
+        assert_eq!(cluster.objects(2).len(), 2);
+        let repaired = cluster.nodes[2].coordinator.replica.repairs().repaired.now();
+        assert!(repaired.blocks < 32, "{repaired:?}");
     });
 }
 
