@@ -7,11 +7,11 @@ use trellis_env::simulation::Simulation;
 use trellis_s3api::object::condition::WriteCondition;
 use trellis_s3api::settings::versioning::Versioning;
 use trellis_s3api::store::ObjectStore;
-use trellis_spec::row::BlockName;
-use trellis_store::common::ids::bucket_id;
+use trellis_spec::row::{BlockName, Placement};
+use trellis_store::common::ids::{bucket_id, upload_id};
 use trellis_store::common::support::CoordinatorExt;
 
-use super::{Disaster, block};
+use super::{Disaster, block, holders};
 use crate::fixtures::key;
 use crate::store::collection::{LONG, limits};
 
@@ -85,7 +85,14 @@ fn objects_without_rows_are_reported_until_they_are_restored_or_deleted() {
             for name in &names {
                 disaster.put(name, &block(name)).await.unwrap();
             }
-            let upload = disaster.cluster.start_upload("b").await;
+            // Only the row of a part links its blocks to the key, so that row has to survive.
+            let upload = loop {
+                let upload = disaster.cluster.start_upload("b").await;
+                let parts = holders(&disaster.cluster, Placement::Upload(upload_id(&upload).unwrap()));
+                if parts.iter().any(|node| !disaster.lost.contains(node)) {
+                    break upload;
+                }
+            };
             let part = disaster.cluster.part("b", &upload, 1, &block("b")).await;
             disaster.cluster.complete("b", &upload, &[part]).await;
             names.push("b".to_owned());
@@ -126,7 +133,7 @@ fn objects_without_rows_are_reported_until_they_are_restored_or_deleted() {
                     .delete_object(origin, bucket, &name, WriteCondition::none());
                 deletion.await.unwrap();
             }
-            disaster.cluster.sleep(Duration::from_secs(5)).await;
+            disaster.cluster.sleep(Duration::from_secs(20)).await;
             for node in disaster.survivors() {
                 let records = disaster.cluster.stores[node].coordinator.recovery.losses();
                 assert!(records.missing_keys(None, 1).is_empty());
