@@ -4,6 +4,7 @@
 //! variants were instantiated. (`trellis-model`, which runs the mutants, has hundreds of symbols with `Without`.)
 
 use std::collections::BTreeSet;
+use std::process::Command;
 
 /// The type of the node's rules, as it appears in mangled symbol names.
 const NODE_RULES: &str = "seeded..NodeRules";
@@ -21,31 +22,40 @@ fn flaws() -> BTreeSet<&'static str> {
         .collect()
 }
 
+/// The names that occur in the binary. `grep` searches for all of them at once; unoptimised code would take minutes.
+fn in_binary<'a>(names: impl IntoIterator<Item = &'a str>) -> BTreeSet<String> {
+    let output = Command::new("grep")
+        .env("LC_ALL", "C")
+        .args(["--text", "--only-matching", "--fixed-strings"])
+        .args(names.into_iter().flat_map(|name| ["--regexp", name]))
+        .arg(env!("CARGO_BIN_EXE_trellis"))
+        .output()
+        .unwrap();
+    assert!(matches!(output.status.code(), Some(0 | 1)), "{output:?}");
+    let found = String::from_utf8(output.stdout).unwrap();
+    found.lines().map(str::to_owned).collect()
+}
+
 #[test]
 fn binary_contains_no_mutants_or_seeded_bugs() {
-    let binary = std::fs::read(env!("CARGO_BIN_EXE_trellis")).unwrap();
-    let binary = String::from_utf8_lossy(&binary);
+    let rules = if cfg!(debug_assertions) {
+        NODE_RULES
+    } else {
+        "flaw..Sound"
+    };
     assert!(
-        binary.contains(if cfg!(debug_assertions) {
-            NODE_RULES
-        } else {
-            "flaw..Sound"
-        }),
+        !in_binary([rules]).is_empty(),
         "the binary has no symbols, so this test cannot check it"
     );
     // Only builds that validate the test suite may contain seeded bugs and clock skew.
     let variables = ["TRELLIS_SEEDED_BUG", "TRELLIS_CLOCK_SKEW_MS", "promises-forgotten"];
+    assert_eq!(in_binary(variables), BTreeSet::new());
     // The linker omits `seeded::select`, because nothing in the binary calls it.
-    for name in ["trellis_model", "rules..Without", "6seeded6select17h"]
-        .into_iter()
-        .chain(variables)
-    {
-        assert!(!binary.contains(name), "{name} is in the binary");
-    }
+    let symbols = ["trellis_model", "rules..Without", "6seeded6select17h"];
+    assert_eq!(in_binary(symbols), BTreeSet::new());
     let flaws = flaws();
     assert!(flaws.len() >= 25, "{flaws:?}");
-    let found: Vec<&str> = flaws.into_iter().filter(|flaw| binary.contains(flaw)).collect();
-    assert_eq!(found, Vec::<&str>::new());
+    assert_eq!(in_binary(flaws), BTreeSet::new());
 }
 
 /// Guards that have no function in `spec`, because they concern how a replica combines the rules. The model and the
