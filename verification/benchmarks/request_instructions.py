@@ -1,8 +1,9 @@
 #!/usr/bin/env python3
 """Counts the instructions that a server executes for one S3 request of 1 KiB, on one node and on three.
 
-Unlike CPU time, the count repeats to within about 1% on a busy machine, so it shows small regressions. It excludes the
-kernel. Use optimised binaries that were built in the same way. Requires valgrind.
+Unlike CPU time, the count hardly depends on the load of the machine, so it shows small regressions. It includes the
+node's background work, and excludes the kernel. Use optimised binaries that were built in the same way.
+Requires valgrind.
 """
 
 import argparse
@@ -101,7 +102,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binaries", nargs="+", metavar="BINARY", help="later binaries are compared with the first")
     parser.add_argument("--nodes", type=int, action="append", help="a cluster size (default: 1 and 3)")
-    parser.add_argument("--requests", type=int, default=500, help="requests per operation (default: %(default)s)")
+    parser.add_argument("--requests", type=int, default=2000, help="requests per operation (default: %(default)s)")
     parser.add_argument("--port", type=int, default=27300, help="the first of 20 ports (default: %(default)s)")
     parser.add_argument("--profiles", type=Path, help="an existing directory for the input of callgrind_annotate")
     options = parser.parse_args()
