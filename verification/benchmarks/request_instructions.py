@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 """Counts the instructions that a server executes for one S3 request of 1 KiB, on one node and on three.
 
-Unlike CPU time, the count hardly depends on the load of the machine, so it shows small regressions. It includes the
-node's background work, and excludes the kernel. Use optimised binaries that were built in the same way.
-Requires valgrind.
+Unlike CPU time, the count hardly depends on the load of the machine, so it shows small regressions. It excludes the
+kernel. The cheapest of several rounds is reported, because the others also contain background work. Use optimised
+binaries that were built in the same way. Requires valgrind.
 """
 
 import argparse
@@ -11,6 +11,7 @@ import contextlib
 import hashlib
 import hmac
 import http.client
+import itertools
 import re
 import shutil
 import subprocess
@@ -22,7 +23,6 @@ from pathlib import Path
 
 REGION = "us-east-1"
 BODY = bytes(range(256)) * 4
-WARM_UP_REQUESTS = 50
 OPERATIONS = ("PUT", "GET", "HEAD", "DELETE")
 
 
@@ -77,32 +77,33 @@ def cluster(binary: str, nodes: int, port: int, directory: Path) -> Iterator[tup
         server.wait()
 
 
-def control(pid: int, action: str) -> None:
-    subprocess.run(["callgrind_control", action, str(pid)], check=True, capture_output=True)
+def instructions(profile: Path) -> int:
+    return int(re.findall(r"^totals: (\d+)", profile.read_text(), re.MULTILINE)[0])
 
 
 def measure(binary: str, nodes: int, options: argparse.Namespace) -> dict[str, float]:
     """The instructions per request of each operation."""
-    counts = {}
+    profiles: dict[str, list[Path]] = {method: [] for method in OPERATIONS}
     with tempfile.TemporaryDirectory() as name, cluster(binary, nodes, options.port, Path(name)) as (pid, client):
         client.send("PUT", "/cost")
-        for number, method in enumerate(OPERATIONS, 1):
-            client.repeat(method, "warm", WARM_UP_REQUESTS)
-            control(pid, "--zero")
-            client.repeat(method, "key", options.requests)
-            control(pid, "--dump")
-            profile = Path(name) / f"profile.{number}"
-            counts[method] = int(re.findall(r"^totals: (\d+)", profile.read_text(), re.MULTILINE)[0]) / options.requests
-            if options.profiles:
+        # A dump resets the counters, so the first round also contains the startup.
+        for number, (round_, method) in enumerate(itertools.product(range(options.rounds), OPERATIONS), 1):
+            client.repeat(method, f"key-{round_}", options.requests)
+            subprocess.run(["callgrind_control", "--dump", str(pid)], check=True, capture_output=True)
+            profiles[method].append(Path(name) / f"profile.{number}")
+        cheapest = {method: min(rounds, key=instructions) for method, rounds in profiles.items()}
+        if options.profiles:
+            for method, profile in cheapest.items():
                 shutil.copy(profile, options.profiles / f"{Path(binary).name}-{nodes}-{method}")
-    return counts
+        return {method: instructions(profile) / options.requests for method, profile in cheapest.items()}
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binaries", nargs="+", metavar="BINARY", help="later binaries are compared with the first")
     parser.add_argument("--nodes", type=int, action="append", help="a cluster size (default: 1 and 3)")
-    parser.add_argument("--requests", type=int, default=2000, help="requests per operation (default: %(default)s)")
+    parser.add_argument("--requests", type=int, default=100, help="requests per round (default: %(default)s)")
+    parser.add_argument("--rounds", type=int, default=8, help="rounds per operation (default: %(default)s)")
     parser.add_argument("--port", type=int, default=27300, help="the first of 20 ports (default: %(default)s)")
     parser.add_argument("--profiles", type=Path, help="an existing directory for the input of callgrind_annotate")
     options = parser.parse_args()
