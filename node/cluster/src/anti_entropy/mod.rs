@@ -17,6 +17,7 @@ pub(crate) mod scrub;
 pub mod scrub_log;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::{join, join_all, join3};
@@ -127,14 +128,15 @@ impl Repairer {
             return;
         }
         workers.begin(env, Worker::Comparison, repairs.due.len() as u64);
-        let finished = Notify::new();
+        let (finished, is_finished) = (Notify::new(), AtomicBool::new(false));
         let checks = async {
-            let checks = (0..CONCURRENT_CHECKS).map(|_| self.check_until_none_due(None));
+            let checks = (0..CONCURRENT_CHECKS).map(|_| self.check_until_none_due(&|_| true));
             let retries = join_all(checks).await.concat();
+            is_finished.store(true, Ordering::Relaxed);
             finished.notify_one();
             retries
         };
-        let (retries, ()) = join(checks, self.check_rows_until(&finished)).await;
+        let (retries, ()) = join(checks, self.check_rows_until(&finished, &is_finished)).await;
         let repaired = repairs.repaired.now();
         if repaired != before {
             tracing::info!(?repaired, "anti-entropy repair restored missing data");
@@ -154,7 +156,7 @@ impl Repairer {
 
     /// Checks the partitions of rows that become due during a long round. Copying blocks under a bandwidth limit can
     /// occupy all other checks for hours, and local reads depend on recent comparisons.
-    async fn check_rows_until(&self, finished: &Notify) {
+    async fn check_rows_until(&self, finished: &Notify, is_finished: &AtomicBool) {
         while self
             .coordinator
             .env
@@ -163,18 +165,19 @@ impl Repairer {
             .is_err()
         {
             let rows = self.coordinator.replica.partitions_of_rows();
-            let retries = self.check_until_none_due(Some(&rows)).await;
+            // Rows can become due faster than they are checked, and no blocks are checked before the next round.
+            let is_wanted = |partition| !is_finished.load(Ordering::Relaxed) && rows.binary_search(&partition).is_ok();
+            let retries = self.check_until_none_due(&is_wanted).await;
             if !retries.is_empty() {
                 self.retry_later(retries);
             }
         }
     }
 
-    /// Checks all partitions, or those in a sorted list, until none is due. Returns those that need a retry.
-    async fn check_until_none_due(&self, among: Option<&[Partition]>) -> Vec<(Partition, Priority)> {
+    /// Checks the partitions that match the predicate until none is due. Returns those that need a retry.
+    async fn check_until_none_due(&self, is_wanted: &(dyn Fn(Partition) -> bool + Sync)) -> Vec<(Partition, Priority)> {
         let (workers, env) = (&self.repairs().workers, &self.coordinator.env);
         let mut retries = Vec::new();
-        let is_wanted = |partition: Partition| among.is_none_or(|among| among.binary_search(&partition).is_ok());
         while let Some(guard) = self.repairs().due.take_among(is_wanted) {
             let partition = guard.partition;
             let mut started_check = SyncCheck {
